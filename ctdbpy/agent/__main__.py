@@ -19,7 +19,9 @@ from typing import Final
 
 from ctdbpy.agent import calls, children, modules
 from ctdbpy.runtime import log as node_log
+from ctdbpy.runtime import subjects
 from ctdbpy.runtime.agent_files import AgentFiles
+from ctdbpy.runtime.declarations import Job
 from ctdbpy.waiting import attempts
 
 log = logging.getLogger("ctdbpy.agent")
@@ -79,11 +81,12 @@ def _serve(files: AgentFiles, daemon: socket.socket, starting_lock: int) -> None
     children.set_name("ctdbpy-agent")
     version = modules.installed_version()
     # Imported here, because that takes a second, and is wasted if the other agent works.
-    from ctdbpy.agent.job_table import JOBS
     from ctdbpy.agent.loop import Agent
 
     modules.load()
-    agent = Agent(files, daemon, JOBS, is_outdated=lambda: modules.installed_version() != version)
+    agent = Agent(
+        files, daemon, subjects.declared(Job), is_outdated=lambda: modules.installed_version() != version
+    )
     os.ftruncate(starting_lock, 0)
     os.close(starting_lock)
     log.info("the agent has started")

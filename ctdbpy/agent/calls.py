@@ -15,7 +15,6 @@ runs twice at once. Only a worker that has finished sends a status.
 from __future__ import annotations
 
 import fcntl
-import importlib
 import os
 import re
 import resource
@@ -25,15 +24,26 @@ import socket
 import struct
 import sys
 import traceback
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from enum import Enum, auto
+from functools import cache
 from pathlib import Path
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from ctdbpy.agent import children
+from ctdbpy.runtime import subjects
+from ctdbpy.runtime.declarations import Resident, lazy_import
 from ctdbpy.waiting import readable
+
+# An agent that finds another one at work exits before it has loaded these.
+if TYPE_CHECKING:
+    from ctdbpy.cli.compat.ctdb import program as ctdb_tool
+    from ctdbpy.runtime import run_action, run_event
+else:
+    (ctdb_tool,) = lazy_import("ctdbpy.cli.compat.ctdb", "program")
+    run_action, run_event = lazy_import("ctdbpy.runtime", "run_action", "run_event")
 
 _OFFER: Final = struct.Struct("ii")
 _CREDENTIALS: Final = struct.Struct("iII")
@@ -55,22 +65,23 @@ class Mode(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Program:
-    """words: how its command begins, without `python -P -m`. function: reads `sys.argv`, returns a status."""
+    """words: how its command begins, without `python -P -m`. main: reads `sys.argv`, returns a status."""
 
     words: tuple[str, ...]
-    module: str
+    main: Callable[[], Callable[[], int | None]]
     mode: Mode
-    function: str = "main"
 
 
-#: The first one that fits counts.
-PROGRAMS: Final = (
-    Program(("ctdbpy.services", "statd", "handover"), "ctdbpy.services.__main__", Mode.DETACHED),
-    Program(("ctdbpy.services.iscsi.supervisor",), "ctdbpy.servers.iscsi.supervisor", Mode.DETACHED),
-    Program(("ctdbpy.services",), "ctdbpy.services.__main__", Mode.REPEATABLE),
-    Program(("ctdbpy.services.run_action",), "ctdbpy.services.run_action", Mode.ONCE),
-    Program(("ctdb",), "ctdbpy.cli.compat.ctdb.program", Mode.REPEATABLE, "start"),
-)
+@cache
+def programs() -> list[Program]:
+    """What the agent runs for a caller. The first one that fits counts."""
+    residents = [Program(each.words, each.main, Mode.DETACHED) for each in subjects.declared(Resident)]
+    return [
+        *residents,
+        Program(("ctdbpy.services",), lambda: run_event.main, Mode.REPEATABLE),
+        Program(("ctdbpy.services.run_action",), lambda: run_action.main, Mode.ONCE),
+        Program(("ctdb",), lambda: ctdb_tool.start, Mode.REPEATABLE),
+    ]
 
 
 def peer_of(connection: socket.socket) -> tuple[int, int]:
@@ -136,7 +147,7 @@ def _is_our_tool() -> bool:
 
 
 def _find_program(argv: list[str]) -> Program | None:
-    for program in PROGRAMS:
+    for program in programs():
         if tuple(argv[: len(program.words)]) == program.words:
             return program
     return None
@@ -179,7 +190,7 @@ def _dying_with_caller(lifeline: int) -> Iterator[None]:
 def _run(program: Program) -> int:
     """Do what the interpreter would."""
     try:
-        main = getattr(importlib.import_module(program.module), program.function)
+        main = program.main()
         return int(main() or 0)
     except SystemExit as request:
         return request.code if isinstance(request.code, int) else int(request.code is not None)

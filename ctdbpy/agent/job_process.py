@@ -11,7 +11,7 @@ import logging
 import os
 import signal
 import time
-from collections.abc import Callable
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
@@ -22,52 +22,51 @@ from ctdbpy.errors import CtdbpyError
 from ctdbpy.runtime import checks
 from ctdbpy.runtime import log as node_log
 from ctdbpy.runtime.agent_files import AgentFiles
-from ctdbpy.runtime.event import ScriptEvent
-from ctdbpy.runtime.jobs import Job, JobRequest, Outcome
+from ctdbpy.runtime.declarations import Job, Outcome
+from ctdbpy.runtime.jobs import JobRequest
+from ctdbpy.runtime.node import Node
 
 log = logging.getLogger(__name__)
 
-#: The event has the job's name and arguments. None means that all is well.
-JobFunction = Callable[[ScriptEvent], Outcome | None]
 
 #: So long after its timeout, a job ends by itself. There may be no agent that kills it.
 _OWN_TIMEOUT_MARGIN_S: Final = 60
 
 
-def run_forked(job: Job, function: JobFunction, request: JobRequest, gate: int) -> None:
+def run_forked(job: Job, request: JobRequest, gate: int) -> None:
     """Be the job's process. gate: a pipe that gets a byte when the agent has recorded this process."""
     if not os.read(gate, 1):
         return  # The next agent would not know of this run.
     os.close(gate)
     children.set_environment(request.environ)
-    event = ScriptEvent.from_environment(job.name, request.arguments, os.environ)
+    node = Node.from_environment(request.environ)
     began_s = time.monotonic()
-    outcome = run(job, function, event)
+    outcome = run(job, node, request.arguments)
 
     conditions = None
     if outcome.conditions is not None:
         conditions = [encoding.encode(each) for each in dict.fromkeys(outcome.conditions)]
     data = {"began_s": began_s, "conditions": conditions, "needs_retry": outcome.needs_retry}
-    AgentFiles.of(event).outcome(request.key).write_text(json.dumps(data), encoding="ascii")
+    AgentFiles.of(node).outcome(request.key).write_text(json.dumps(data), encoding="ascii")
 
 
-def run(job: Job, function: JobFunction, event: ScriptEvent, *, may_wait: bool = True) -> Outcome:
+def run(job: Job, node: Node, arguments: Sequence[str], *, may_wait: bool = True) -> Outcome:
     """Run a job in this process. Raises BlockingIOError if another one runs it, unless `may_wait`."""
-    key = " ".join([job.name, *event.arguments])
+    key = " ".join([job.name, *arguments])
     children.set_name("ctdbpy-job")
     children.set_title(f"ctdbpy job {key}")
     node_log.start(key)
     if job.timeout_s is not None:
         signal.alarm(int(job.timeout_s) + _OWN_TIMEOUT_MARGIN_S)
-    with checks.locked(AgentFiles.of(event).lock(key), blocking=may_wait):
+    with checks.locked(AgentFiles.of(node).lock(key), blocking=may_wait):
         try:
-            outcome = function(event) or Outcome()
+            outcome = job.function()(node, *arguments) or Outcome()
         except (CtdbpyError, OSError) as error:
             outcome = Outcome([codes.JOB_FAILED(job=key, error=error)], needs_retry=True)
         except Exception as error:
             log.exception("this job has a bug")
             outcome = Outcome([codes.JOB_FAILED(job=key, error=repr(error))], needs_retry=True)
-    for line in event.warnings:
+    for line in node.warnings:
         log.warning("%s", line.removeprefix("WARNING: "))
     return outcome
 

@@ -8,7 +8,7 @@ import logging
 import os
 import signal
 import time
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -25,10 +25,10 @@ from ctdbpy.agent.core.scheduler import (
     Triggered,
     Woken,
 )
-from ctdbpy.agent.job_process import JobFunction
 from ctdbpy.conditions.condition import Level
 from ctdbpy.runtime.agent_files import AgentFiles
-from ctdbpy.runtime.jobs import Job, JobRequest
+from ctdbpy.runtime.declarations import Job
+from ctdbpy.runtime.jobs import JobRequest
 from ctdbpy.runtime.log import NOTICE
 from ctdbpy.runtime.service_control import identify, open_pidfd
 
@@ -36,17 +36,16 @@ log = logging.getLogger(__name__)
 
 
 class JobRunner:
-    """Runs the jobs of a table. No method waits.
+    """Runs jobs. No method waits.
 
     daemon: its process, from `identify`. on_report: called when the health checks have news to show.
     """
 
     def __init__(
-        self, files: AgentFiles, table: Mapping[Job, JobFunction], daemon: str, on_report: Callable[[], None]
+        self, files: AgentFiles, jobs: Iterable[Job], daemon: str, on_report: Callable[[], None]
     ) -> None:
         self._files = files
-        self._table = table
-        self._by_name = {job.name: job for job in table}
+        self._by_name = {job.name: job for job in jobs}
         self._on_report = on_report
         self._jobs = job_store.load(files, self._by_name)
         if self._jobs.daemon != daemon:
@@ -165,9 +164,7 @@ class JobRunner:
         self._files.outcome(key).unlink(missing_ok=True)
         gate, opener = os.pipe()
         try:
-            pid = children.fork(
-                partial(job_process.run_forked, job, self._table[job], request, gate), keep=gate
-            )
+            pid = children.fork(partial(job_process.run_forked, job, request, gate), keep=gate)
         except OSError as error:
             self._step(Crashed(key, f"cannot start its process: {error.strerror}"))
         else:

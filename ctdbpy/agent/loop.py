@@ -7,22 +7,21 @@ import logging
 import os
 import socket
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import Final
 
 from ctdbpy.agent import calls, children
-from ctdbpy.agent.job_process import JobFunction
 from ctdbpy.agent.job_runner import JobRunner
 from ctdbpy.errors import CtdbpyError
 from ctdbpy.host.files.inotify import Inotify
 from ctdbpy.runtime import supervisor
 from ctdbpy.runtime.agent_files import AgentFiles
-from ctdbpy.runtime.event import ScriptEvent
-from ctdbpy.runtime.jobs import Job
+from ctdbpy.runtime.declarations import Job
 from ctdbpy.runtime.log import NOTICE
+from ctdbpy.runtime.node import Node
 from ctdbpy.runtime.service_control import identify
 from ctdbpy.waiting import readable
 
@@ -43,7 +42,7 @@ class Agent:
         self,
         files: AgentFiles,
         daemon: socket.socket,
-        table: Mapping[Job, JobFunction],
+        jobs: Iterable[Job],
         is_outdated: Callable[[], bool],
     ) -> None:
         self._files = files
@@ -52,7 +51,7 @@ class Agent:
         children.reap_from_now_on()
         daemon_pid, _uid = calls.peer_of(daemon)
         children.copy_priority(daemon_pid)
-        self._runner = JobRunner(files, table, identify(daemon_pid), self._request_check)
+        self._runner = JobRunner(files, jobs, identify(daemon_pid), self._request_check)
         self._inbox = Inotify()
         self._inbox.watch(files.inbox)
         self._listener = _listen(files)
@@ -100,7 +99,7 @@ class Agent:
 
         def request() -> None:
             with suppress(CtdbpyError):
-                supervisor.request_check(ScriptEvent.from_environment("report", (), os.environ))
+                supervisor.request_check(Node.from_environment(os.environ))
 
         with suppress(OSError):
             children.fork(request)

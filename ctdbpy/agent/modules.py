@@ -6,40 +6,41 @@ from __future__ import annotations
 import gc
 import importlib
 import os
-import pkgutil
 from contextlib import suppress
 from typing import Final
 
 import ctdbpy
-from ctdbpy.agent.calls import PROGRAMS
+from ctdbpy.agent import calls
+from ctdbpy.runtime import subjects
+from ctdbpy.runtime.declarations import Action, Job, Preload, Service
 
-#: Separate programs, or rare work that needs large libraries. A child that needs one imports it.
-_NOT_LOADED: Final = (
-    "ctdbpy.alerts.certificates",
-    "ctdbpy.servers.iscsi.portal",
-    "ctdbpy.servers.iscsi.supervisor",
-    "ctdbpy.system.lock_programs",
-    "ctdbpy.services.nfs.downgrade",
-    "ctdbpy.system.pacemaker",
-)
 #: Health checks import these late.
-_ALSO_LOADED: Final = (
-    "ctdbpy.config.configuration",
-    "ctdbpy.cli.compat.ctdb.addresses",
-    "encodings.ascii",
-    "encodings.idna",
-    "encodings.utf_8_sig",
+_ALSO_LOADED: Final = Preload(
+    (
+        "ctdbpy.config.configuration",
+        "ctdbpy.cli.compat.ctdb.addresses",
+        "encodings.ascii",
+        "encodings.idna",
+        "encodings.utf_8_sig",
+    )
 )
 
 
 def load() -> None:
     """Import all that the agent's children usually need."""
-    names = [each.module for each in PROGRAMS]
-    for package in ("runtime", "servers", "nas"):
-        for module in pkgutil.walk_packages([f"{ctdbpy.__path__[0]}/{package}"], f"ctdbpy.{package}."):
-            names.append(module.name)
-    for name in (*names, *_ALSO_LOADED):
-        if name not in _NOT_LOADED:
+    for program in calls.programs():
+        if program.mode is not calls.Mode.DETACHED:  # That one starts once, and may need large libraries.
+            program.main()
+    for service in subjects.declared(Service):
+        if not service.is_rare:
+            service.handler()
+    for job in subjects.declared(Job):
+        if not job.is_rare:
+            job.function()
+    for action in subjects.declared(Action):
+        action.function()
+    for preload in (_ALSO_LOADED, *subjects.declared(Preload)):
+        for name in preload.modules:
             importlib.import_module(name)
     # A collection in a child would write to each of these objects, and so copy the agent's memory.
     gc.collect()

@@ -9,8 +9,9 @@ import sys
 from contextlib import suppress
 
 from ctdbpy.agent import job_process
-from ctdbpy.agent.job_table import JOBS
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime import subjects
+from ctdbpy.runtime.declarations import Job
+from ctdbpy.runtime.node import Node
 
 log = logging.getLogger("ctdbpy.agent")
 
@@ -18,11 +19,11 @@ log = logging.getLogger("ctdbpy.agent")
 def main() -> None:
     """Run the job once, unless it runs already. Its conditions only go to the log."""
     name, *arguments = sys.argv[1:]
-    (job,) = (each for each in JOBS if each.name == name)
-    event = ScriptEvent.from_environment(name, arguments, os.environ)
+    job = subjects.find(Job, name)
+    node = Node.from_environment(os.environ)
     os.chdir("/")
     with suppress(BlockingIOError):
-        outcome = job_process.run(job, JOBS[job], event, may_wait=False)
+        outcome = job_process.run(job, node, arguments, may_wait=False)
         for condition in outcome.conditions or ():
             log.warning("%s", condition.text)
 

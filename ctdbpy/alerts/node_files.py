@@ -1,21 +1,20 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""A node's files for alerts, and the start of its watcher. 00.ctdb runs this at `setup` and `monitor`."""
+"""A node's files for alerts, and the start of its watcher."""
 
 from __future__ import annotations
 
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
+from ctdbpy.alerts.subject import SEND_ALERTS
 from ctdbpy.conditions import codes
-from ctdbpy.runtime import configured, jobs
-from ctdbpy.runtime.event import ScriptEvent
-from ctdbpy.runtime.jobs import Job
+from ctdbpy.nas import receiver_urls
+from ctdbpy.runtime import jobs
+from ctdbpy.runtime.event import Event
+from ctdbpy.runtime.node import Node
 from ctdbpy.runtime.state import Lifetime, StateFile
-
-DATABASE: Final = "ctdbpy_alerts.tdb"
-#: `alerts.watcher`.
-JOB: Final = Job("alerts", timeout_s=None, is_essential=True)
 
 
 @dataclass(frozen=True, slots=True)
@@ -26,30 +25,26 @@ class Deliveries:
     failing: list[str]
 
 
-#: URLs contain passwords, so `receivers` writes this file for root alone.
-URLS: Final = StateFile("alert-urls.json", dict[str, str], Lifetime.LASTING)
 DELIVERIES: Final = StateFile("alert-journal.json", Deliveries, Lifetime.LASTING)
 
 
-def run(event: ScriptEvent) -> None:
+def run(node: Node, _event: Event) -> None:
     """Handle an event. It never fails: alerts must not keep a node from serving."""
-    if found := urls(event):
-        jobs.follow(event, JOB)
-        event.conditions.extend(codes.ALERT_WITHOUT_URL(receiver=name) for name in found if not found[name])
-        event.conditions.extend(codes.ALERT_NOT_DELIVERED(receiver=e) for e in failing(event) if found.get(e))
+    if found := receiver_urls.urls(node):
+        jobs.follow(node, SEND_ALERTS)
+        node.conditions.extend(codes.ALERT_WITHOUT_URL(receiver=name) for name in found if not found[name])
+        node.conditions.extend(codes.ALERT_NOT_DELIVERED(receiver=e) for e in failing(node) if found.get(e))
+    elif DELIVERIES.exists(node):
+        with suppress(OSError):
+            DELIVERIES.delete(node)
 
 
-def urls(event: ScriptEvent) -> dict[str, str]:
-    """By name, the URL of each receiver; "" if the cluster has none."""
-    return URLS.read(event) or {}
-
-
-def failing(event: ScriptEvent) -> list[str]:
+def failing(node: Node) -> list[str]:
     """The receivers to which the last delivery has failed."""
-    deliveries = DELIVERIES.read(event)
+    deliveries = DELIVERIES.read(node)
     return deliveries.failing if deliveries else []
 
 
-def lock_file(event: ScriptEvent) -> Path:
+def lock_file(node: Node) -> Path:
     """Beside the socket, so that a node with a full disk can still tell of that."""
-    return configured.daemon_socket(event).with_name("alerts.lock")
+    return node.daemon_socket.with_name("alerts.lock")

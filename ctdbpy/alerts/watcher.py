@@ -21,9 +21,10 @@ from ctdbpy.client.names import node_names
 from ctdbpy.diagnosis.checks.findings import Level
 from ctdbpy.diagnosis.health import snapshot
 from ctdbpy.errors import CheckError, ClientError
+from ctdbpy.nas import receiver_urls
 from ctdbpy.nas.entries import Receiver
-from ctdbpy.runtime import checks, configured
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime import checks
+from ctdbpy.runtime.node import Node
 from ctdbpy.wire.constants import BROADCAST_CONNECTED
 from ctdbpy.wire.srvids import SRVID_ALERTS
 from ctdbpy.wire.text import printable
@@ -52,10 +53,10 @@ def format_message(send: Send, host: str, names: dict[int, str]) -> delivery.Mes
 
 
 class _Watcher:
-    def __init__(self, event: ScriptEvent, connection: Connection, pool: ThreadPoolExecutor) -> None:
-        self._event, self._connection, self._pool = event, connection, pool
+    def __init__(self, node: Node, connection: Connection, pool: ThreadPoolExecutor) -> None:
+        self._node, self._connection, self._pool = node, connection, pool
         self._journal = Journal()
-        if stored := node_files.DELIVERIES.read(event):
+        if stored := node_files.DELIVERIES.read(node):
             with suppress(ValueError, TypeError):
                 self._journal.merge(stored.journal)
         self._alerter = Alerter(connection.pnn, self._journal)
@@ -66,7 +67,7 @@ class _Watcher:
     def run(self) -> None:
         """Raises NoDaemon."""
         self._connection.listen(SRVID_ALERTS)
-        while urls := node_files.urls(self._event):
+        while urls := receiver_urls.urls(self._node):
             view, receivers = self._collect(), [name for name, url in urls.items() if url]
             for send in self._alerter.step(time.monotonic(), int(time.time()), view, receivers):
                 message = format_message(send, socket.gethostname(), self._names)
@@ -98,16 +99,16 @@ class _Watcher:
         content = node_files.Deliveries(self._journal.rows(), self._alerter.failing)
         if content != self._saved:
             with suppress(CheckError):  # The disk may be full.
-                node_files.DELIVERIES.write(self._event, content)
+                node_files.DELIVERIES.write(self._node, content)
                 self._saved = content
 
 
-def watch(event: ScriptEvent) -> None:
+def watch(node: Node) -> None:
     """Send alerts, unless a watcher from before an upgrade still does."""
     with (
         ThreadPoolExecutor(Receiver.LIMIT) as pool,
         suppress(BlockingIOError, NoDaemon),
-        checks.locked(node_files.lock_file(event), blocking=False),
-        Connection(configured.daemon_socket(event)) as connection,
+        checks.locked(node_files.lock_file(node), blocking=False),
+        node.connect() as connection,
     ):
-        _Watcher(event, connection, pool).run()
+        _Watcher(node, connection, pool).run()

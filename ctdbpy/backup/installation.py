@@ -30,7 +30,7 @@ from ctdbpy.config.schema.mounts import mount_of
 from ctdbpy.errors import ClientError, ConfigError
 from ctdbpy.host.files.atomic import rename_durably, replace_file
 from ctdbpy.runtime import script_setup
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
 from ctdbpy.store.databases import HASH_SIZE, DatabaseKind, file_name, open_flags
 from ctdbpy.store.tdb import NOSYNC, Tdb
 from ctdbpy.wire import maintenance
@@ -109,9 +109,7 @@ def install(file: IO[bytes], paths: Paths, *, overwrite: bool, root: Path = Path
             _move(temporary, persistent / name)
         _write_files(manifest, contents, paths, change)
     if root == Path("/"):
-        script_setup.disable_all_units(
-            replace(ScriptEvent.from_environment("restore", (), os.environ), base=paths.etc)
-        )
+        script_setup.disable_all_units(replace(Node.from_environment(os.environ), base=paths.etc))
     return InstallResult(
         str(change.aside) if change.aside.exists() else "",
         (*change.notes, *(_problems(paths) if root == Path("/") else ())),

@@ -29,9 +29,9 @@ from ctdbpy.conditions import codes
 from ctdbpy.config.paths import Paths
 from ctdbpy.errors import ClientError, CtdbpyError
 from ctdbpy.runtime import configured
-from ctdbpy.runtime.actions import script_options
-from ctdbpy.runtime.event import ScriptEvent
-from ctdbpy.runtime.jobs import Outcome
+from ctdbpy.runtime.declarations import Outcome
+from ctdbpy.runtime.node import Node
+from ctdbpy.runtime.options import script_options
 from ctdbpy.runtime.script_database import Record
 from ctdbpy.servers.nfs.servers.selection import configured_server
 from ctdbpy.servers.smb import configuration_cache
@@ -44,14 +44,14 @@ _SERIES_MAX: Final = 32
 _NUMBER_BITS: Final = 24
 
 
-def back_up_if_due(event: ScriptEvent) -> Outcome:
+def back_up_if_due(node: Node) -> Outcome:
     """The job. Raises CtdbpyError if the cluster's record is out of reach."""
-    with Connection(configured.daemon_socket(event)) as connection:
-        if _is_at_remote_site(event, connection.pnn):
+    with node.connect() as connection:
+        if _is_at_remote_site(node, connection.pnn):
             return Outcome()
         try:
-            options = read_options(event)
-            check_directory(event, options.directory)
+            options = read_options(node)
+            check_directory(node, options.directory)
             key = load_key(options.key_file) if options.key_file else b""
         except CtdbpyError as error:
             return Outcome([codes.NIGHTLY_BACKUP_FAILED(error=str(error))], needs_retry=True)
@@ -69,7 +69,7 @@ def back_up_if_due(event: ScriptEvent) -> Outcome:
         return Outcome(ended.problems)
 
 
-def check_directory(event: ScriptEvent, directory: Path) -> None:
+def check_directory(node: Node, directory: Path) -> None:
     """Raise ClientError unless backups are safe there.
 
     A missing directory is not created: its file system may not be mounted.
@@ -87,7 +87,7 @@ def check_directory(event: ScriptEvent, directory: Path) -> None:
     if status.st_uid != os.geteuid() or status.st_mode & (stat.S_IWGRP | stat.S_IWOTH):
         raise ClientError(f"{cannot}: other users could replace backups; give it to root, with mode 700")
     spellings = (directory, directory.resolve())
-    for what, top in _unsafe_places(event):
+    for what, top in _unsafe_places(node):
         if any(each.is_relative_to(top) for each in spellings):
             raise ClientError(f"{cannot}: it lies in the {what} '{top}'; choose another directory")
 
@@ -106,25 +106,25 @@ def load_key(path: Path) -> bytes:
     return read_key(path)
 
 
-def _is_at_remote_site(event: ScriptEvent, pnn: int) -> bool:
-    file = configured.cluster_file(event)
+def _is_at_remote_site(node: Node, pnn: int) -> bool:
+    file = configured.cluster_file(node)
     return file is not None and pnn not in file.at_site(file.effective_main_site)
 
 
-def _unsafe_places(event: ScriptEvent) -> Iterator[tuple[str, Path]]:
+def _unsafe_places(node: Node) -> Iterator[tuple[str, Path]]:
     """The directories that clients reach, and those that each backup contains. Both with their kind."""
-    paths = Paths.from_environment(event.environ)
+    paths = Paths.from_environment(node.environ)
     for directory in (paths.etc, paths.cluster.parent):
         yield "configuration directory", directory
-    samba = configuration_cache.load(event) if event.is_enabled("50.samba") else None
+    samba = configuration_cache.load(node) if node.is_enabled("50.samba") else None
     for share in samba.shares() if samba else ():
         if not share.is_parent:
             yield "share", Path(share.directory)
     exports = []
-    if event.is_enabled("60.nfs"):
+    if node.is_enabled("60.nfs"):
         # 60.nfs reports a configuration that cannot be read. That is no reason to go without backups.
-        with suppress(CtdbpyError), script_options("60.nfs", event.name) as nfs_event:
-            exports = configured_server(nfs_event).exports()
+        with suppress(CtdbpyError), script_options(node, "60.nfs") as nfs_node:
+            exports = configured_server(nfs_node).exports()
     for export in exports:
         yield "export", Path(export.directory)
 

@@ -13,17 +13,12 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from ctdbpy.client.connection import Connection
+from ctdbpy.backup.subject import BACK_UP_CLUSTER
 from ctdbpy.config.paths import Paths
 from ctdbpy.config.schema.script_variables import read_time_of_day
-from ctdbpy.runtime import configured, jobs, script_database
-from ctdbpy.runtime.event import ScriptEvent
-from ctdbpy.runtime.jobs import Job
-
-#: A backup that takes longer is killed.
-TIMEOUT_S: Final = 50 * 60
-#: So often each node asks whether a backup is due.
-INTERVAL_S: Final = 5 * 60
+from ctdbpy.runtime import jobs, script_database
+from ctdbpy.runtime.event import Event
+from ctdbpy.runtime.node import Node
 
 _OPTIONS: Final = ("CTDB_BACKUP_DIR", "CTDB_BACKUP_KEEP", "CTDB_BACKUP_SECRETS", "CTDB_BACKUP_TIME")
 _DAEMON_TIMEOUT_S: Final = 5.0
@@ -39,48 +34,38 @@ class NightlyOptions:
     time: datetime.time
 
 
-def run(event: ScriptEvent) -> None:
+def run(node: Node, _event: Event) -> None:
     """Handle `monitor`. The job checks the options, so a wrong one leaves the node healthy."""
-    jobs.follow(event, JOB)
+    jobs.follow(node, BACK_UP_CLUSTER)
 
 
-def read_options(event: ScriptEvent) -> NightlyOptions:
+def read_options(node: Node) -> NightlyOptions:
     """Read and check the options. Raises ServiceError."""
-    directory = Path(event.option("CTDB_BACKUP_DIR"))
+    directory = Path(node.option("CTDB_BACKUP_DIR"))
     if not directory.is_absolute():
-        raise event.option_error("CTDB_BACKUP_DIR", "it must be an absolute path")
+        raise node.option_error("CTDB_BACKUP_DIR", "it must be an absolute path")
     try:
-        time = read_time_of_day(event.option("CTDB_BACKUP_TIME", "03:00"))
+        time = read_time_of_day(node.option("CTDB_BACKUP_TIME", "03:00"))
     except ValueError:
-        raise event.option_error("CTDB_BACKUP_TIME", "it must be a time of day, as 03:00") from None
-    keep = event.option_int("CTDB_BACKUP_KEEP", 14, minimum=1)
-    has_secrets = event.option_bool("CTDB_BACKUP_SECRETS", default=True)
-    return NightlyOptions(directory, keep, _key_file(event) if has_secrets else None, time)
+        raise node.option_error("CTDB_BACKUP_TIME", "it must be a time of day, as 03:00") from None
+    keep = node.option_int("CTDB_BACKUP_KEEP", 14, minimum=1)
+    has_secrets = node.option_bool("CTDB_BACKUP_SECRETS", default=True)
+    return NightlyOptions(directory, keep, _key_file(node) if has_secrets else None, time)
 
 
-def _key_file(event: ScriptEvent) -> Path:
+def _key_file(node: Node) -> Path:
     """Its place is fixed, because a backup has each file that an option names, and not encrypted.
 
     All releases encrypt the files in this directory, and `node add` copies them.
     """
-    return Paths.from_environment(event.environ).cluster.with_name("secrets") / "backup.key"
+    return Paths.from_environment(node.environ).cluster.with_name("secrets") / "backup.key"
 
 
-def _inputs(event: ScriptEvent) -> list[object]:
+def inputs(node: Node) -> list[object]:
     """The options, the key, and the database in which the nodes record their backups."""
-    found: list[object] = [event.option(name) for name in _OPTIONS]
+    found: list[object] = [node.option(name) for name in _OPTIONS]
     with suppress(OSError):
-        found.append(_key_file(event).lstat().st_ctime_ns)
-    with Connection(configured.daemon_socket(event), timeout_s=_DAEMON_TIMEOUT_S) as connection:
+        found.append(_key_file(node).lstat().st_ctime_ns)
+    with node.connect(timeout_s=_DAEMON_TIMEOUT_S) as connection:
         found.append(script_database.seqnum(connection))
     return found
-
-
-JOB: Final = Job(
-    "nightly-backup",
-    timeout_s=TIMEOUT_S,
-    interval_s=INTERVAL_S,
-    inputs=_inputs,
-    retry_s=10,
-    retry_max_s=INTERVAL_S,
-)

@@ -14,14 +14,14 @@ from enum import Enum
 from typing import Final
 
 from ctdbpy.backup.backup_series import CLOCK_SKEW_S
-from ctdbpy.backup.nightly_backup import INTERVAL_S, TIMEOUT_S
+from ctdbpy.backup.subject import NIGHTLY_INTERVAL_S, NIGHTLY_TIMEOUT_S
 from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Condition
 
 #: The time between two attempts. It is longer than `TIMEOUT_S`, so they do not overlap.
 RETRY_S: Final = 3600
 #: The node that has failed waits longer, so that another one tries first.
-SAME_NODE_RETRY_S: Final = RETRY_S + 2 * INTERVAL_S
+SAME_NODE_RETRY_S: Final = RETRY_S + 2 * NIGHTLY_INTERVAL_S
 
 
 class Result(Enum):
@@ -100,7 +100,7 @@ class Schedule:
         if self._is_in_future(series):
             error = f"node {series.node} has dated the last one in the future; compare the nodes' clocks"
             return (codes.NIGHTLY_BACKUP_FAILED(error=error),)
-        may_still_run = self._is_of_active_peer(series) and self.now_s - series.began_s < TIMEOUT_S
+        may_still_run = self._is_of_active_peer(series) and self.now_s - series.began_s < NIGHTLY_TIMEOUT_S
         if series.result is Result.RUNNING and not may_still_run:
             return (codes.NIGHTLY_BACKUP_MISSED(maker=series.node),)
         return series.problems

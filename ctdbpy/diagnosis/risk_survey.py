@@ -21,11 +21,12 @@ from ctdbpy.conditions.condition import Condition
 from ctdbpy.config.paths import Paths
 from ctdbpy.diagnosis import risks
 from ctdbpy.diagnosis.configuration.check import check_configuration
+from ctdbpy.diagnosis.subject import EXCHANGE_RISKS, FIND_RISKS
 from ctdbpy.errors import CtdbpyError
 from ctdbpy.nas import store
 from ctdbpy.nas.entries import Export
-from ctdbpy.runtime.event import ScriptEvent
-from ctdbpy.runtime.jobs import Outcome
+from ctdbpy.runtime.declarations import Outcome
+from ctdbpy.runtime.node import Node
 from ctdbpy.runtime.node_actions import run_on_nodes
 from ctdbpy.runtime.state import StateFile
 from ctdbpy.servers import stored_needs
@@ -55,42 +56,42 @@ def select_risks(found: Collection[Condition], earlier: Collection[Condition]) -
     return [each for subjects in by_code.values() for each in list(subjects.values())[:_SUBJECTS_MAX]]
 
 
-def survey(event: ScriptEvent) -> Outcome:
+def survey(node: Node) -> Outcome:
     """Find this node's risks, and tell the other nodes."""
     os.nice(_NICE)
-    with risks.connect(event) as connection:
+    with risks.connect(node) as connection:
         files = RiskFiles(connection)
-        found = select_risks(_find(event, connection), files.risks(connection.pnn))
-        lasting = _without_new_differences(event, found)
+        found = select_risks(_find(node, connection), files.risks(connection.pnn))
+        lasting = _without_new_differences(node, found)
         files.store_risks(connection.pnn, lasting)
         is_told = _tell_others(connection, lasting)
     may_pass = any(each.code in (*_BETWEEN_NODES, codes.RISKS_NOT_CHECKED) for each in found)
     return Outcome(needs_retry=may_pass or not is_told)
 
 
-def _without_new_differences(event: ScriptEvent, found: list[Condition]) -> list[Condition]:
+def _without_new_differences(node: Node, found: list[Condition]) -> list[Condition]:
     now_s = time.monotonic()
-    known = _DIFFERENT_SINCE_S.read(event) or {}
+    known = _DIFFERENT_SINCE_S.read(node) or {}
     since_s = {each.text: known.get(each.text, now_s) for each in found if each.code in _BETWEEN_NODES}
     if since_s != known:
-        _DIFFERENT_SINCE_S.write(event, since_s)
-    new = [text for text, at_s in since_s.items() if now_s - at_s < risks.JOB.retry_s]
+        _DIFFERENT_SINCE_S.write(node, since_s)
+    new = [text for text, at_s in since_s.items() if now_s - at_s < FIND_RISKS.retry_s]
     return [each for each in found if each.text not in new]
 
 
-def _find(event: ScriptEvent, connection: Connection) -> list[Condition]:
+def _find(node: Node, connection: Connection) -> list[Condition]:
     try:
-        risks.copy_mutes.function(event)
-        if not event.is_enabled("50.samba"):
-            agreement.withdraw(event)  # A disabled script gets no event in which it could do that.
+        risks.copy_mutes(node)
+        if not node.is_enabled("50.samba"):
+            agreement.withdraw(node)  # A disabled script gets no event in which it could do that.
         findings = check_configuration(
-            Paths.from_environment(event.environ), None, lambda: risks.connect(event)
+            Paths.from_environment(node.environ), None, lambda: risks.connect(node)
         )
         # The status has what the nodes' health checks report.
         found = [each.condition for each in findings if not each.reporters]
-        found += location_agreement.check(connection, _served_directories(event))
-        exports = store.last_applied(event).values(Export)
-        found += default_acls.find_risks(event, [each.path for each in exports])
+        found += location_agreement.check(connection, _served_directories(node))
+        exports = store.last_applied(node).values(Export)
+        found += default_acls.find_risks(node, [each.path for each in exports])
         found += _find_expiring(connection)
     except CtdbpyError as error:
         return [codes.CHECK_FAILED(error=error)]
@@ -109,11 +110,11 @@ def _find_expiring(connection: Connection) -> list[Condition]:
     return list(expiry.find_expiring(records, expiry.site_certificates(), datetime.now(UTC)))
 
 
-def _served_directories(event: ScriptEvent) -> set[str]:
+def _served_directories(node: Node) -> set[str]:
     directories: set[str] = set()
-    if any(map(event.is_enabled, ("50.samba", "60.nfs", "70.iscsi"))):
-        directories.update(stored_needs.read(event).directories)
-    samba = configuration_cache.load(event) if event.is_enabled("50.samba") else None
+    if any(map(node.is_enabled, ("50.samba", "60.nfs", "70.iscsi"))):
+        directories.update(stored_needs.read(node).directories)
+    samba = configuration_cache.load(node) if node.is_enabled("50.samba") else None
     if samba is not None:
         directories.update(each.directory for each in samba.shares())
     return directories
@@ -124,7 +125,7 @@ def _tell_others(connection: Connection, found: list[Condition]) -> bool:
     files, nodes = RiskFiles(connection), Cluster(connection).nodes()
     before = {pnn: files.risks(pnn) for pnn in connected(nodes) if pnn != connection.pnn}
     replies, errors = run_on_nodes(
-        connection, before, risks.exchange, pnn=connection.pnn, risks=list(map(encoding.encode, found))
+        connection, before, EXCHANGE_RISKS, pnn=connection.pnn, risks=list(map(encoding.encode, found))
     )
     for pnn, theirs in replies.items():
         if files.risks(pnn) == before[pnn]:  # Otherwise that node has sent newer ones meanwhile.

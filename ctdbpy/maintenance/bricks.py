@@ -10,6 +10,7 @@ from typing import Final
 from ctdbpy.client.connection import Connection
 from ctdbpy.servers.storage import bricks
 from ctdbpy.servers.storage.bricks import Report
+from ctdbpy.servers.storage.subject import INSPECT_BRICKS
 from ctdbpy.wire.controls import Control
 
 _TIMEOUT_S: Final = bricks.TIMEOUT_S + 5
@@ -17,7 +18,7 @@ _TIMEOUT_S: Final = bricks.TIMEOUT_S + 5
 
 def collect(connection: Connection, pnns: Collection[int]) -> dict[int, Report]:
     """Ask these nodes. Older releases refuse, and are left out. Raises ClientError."""
-    request = json.dumps({"action": bricks.inspect.name, "arguments": {}})
+    request = json.dumps({"action": INSPECT_BRICKS.name, "arguments": {}})
     replies = connection.controls(Control.RUN_ACTION, request, nodes=pnns, timeout_s=_TIMEOUT_S)
     reports = {pnn: Report(subvolumes=[], error="it does not answer") for pnn in pnns if pnn not in replies}
     return reports | {pnn: json.loads(reply.data) for pnn, reply in replies.items() if reply.status == 0}

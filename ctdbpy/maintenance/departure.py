@@ -23,6 +23,7 @@ from ctdbpy.client.nodes import Cluster
 from ctdbpy.errors import ClientError
 from ctdbpy.maintenance import holders
 from ctdbpy.maintenance.holders import HeldFiles
+from ctdbpy.servers.smb.subject import LIST_BUSY_PROCESSES
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.extensions import ServedConnections
@@ -156,12 +157,11 @@ class Departure:
         """Whether an smbd has an open file; also if that is unknown. Only this shows own addresses."""
         # Imported here because the other commands about nodes have to start fast.
         from ctdbpy.runtime.node_actions import ask_nodes
-        from ctdbpy.servers.smb.clients.actions import list_busy_processes
 
         if not self.can_keep or not holders.has_samba(self._connection, self._pnn):
             return False
         results, _errors = ask_nodes(
-            self._connection, [self._pnn], list_busy_processes.name, {}, _ACTION_TIMEOUT_S
+            self._connection, [self._pnn], LIST_BUSY_PROCESSES.name, {}, _ACTION_TIMEOUT_S
         )
         return results.get(self._pnn) != []
 

@@ -10,6 +10,7 @@ from typing import Final
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.nodes import Cluster, active
 from ctdbpy.errors import ClientError
+from ctdbpy.servers.smb.subject import LIST_HOLDERS, LIST_OPEN_FILES
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.records import db_id_of
 
@@ -19,9 +20,6 @@ _MOVE_TIMEOUT_S: Final = 8.0
 _LIST_TIMEOUT_S: Final = 45.0
 #: How many handles a sentence names.
 _NAMES_MAX: Final = 5
-#: Node actions. Their module is slow to import.
-_HOLDERS: Final = "clients.holders"
-_OPEN_FILES: Final = "clients.open_files"
 _LOCKING_DATABASE: Final = "locking.tdb"
 
 
@@ -49,17 +47,17 @@ class HeldFiles:
 
 def collect(connection: Connection, pnns: list[int], address: str) -> HeldFiles:
     """The holders on these nodes; with an address, those of its clients. Raises ClientError."""
-    return _collect(connection, pnns, _HOLDERS, {"address": address}, _LIST_TIMEOUT_S)
+    return _collect(connection, pnns, LIST_HOLDERS.name, {"address": address}, _LIST_TIMEOUT_S)
 
 
 def before_move(cluster: Cluster, pnns: Collection[int], address: str = "") -> HeldFiles:
     """The holders on those of these nodes that are active. No error here keeps a move from being made."""
-    return _collect_quickly(cluster, pnns, _HOLDERS, {"address": address})
+    return _collect_quickly(cluster, pnns, LIST_HOLDERS.name, {"address": address})
 
 
 def open_files(cluster: Cluster, pnn: int) -> HeldFiles:
     """All handles that the drain of a node waits for, also those that hold nothing. It never fails."""
-    return _collect_quickly(cluster, [pnn], _OPEN_FILES, {})
+    return _collect_quickly(cluster, [pnn], LIST_OPEN_FILES.name, {})
 
 
 def select(found: HeldFiles, is_wanted: Callable[[HeldFile], bool]) -> HeldFiles:

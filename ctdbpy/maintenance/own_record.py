@@ -20,16 +20,15 @@ from ctdbpy.client.nodes import Cluster, process_exists
 from ctdbpy.client.transactions import Transaction
 from ctdbpy.conditions import codes
 from ctdbpy.errors import ClientError, ServiceError
+from ctdbpy.maintenance.subject import DRAIN_FILE, FINISH_DRAIN
 from ctdbpy.runtime import configured, jobs
-from ctdbpy.runtime.actions import action
-from ctdbpy.runtime.event import ScriptEvent
-from ctdbpy.runtime.jobs import Job
+from ctdbpy.runtime.event import Event
+from ctdbpy.runtime.node import Node
 from ctdbpy.runtime.state import Marker, StateFile
 from ctdbpy.store.maintenance import read_maintenance
 from ctdbpy.wire.constants import DbFlag, NodeFlag
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.maintenance import (
-    CLIENTS_TIMEOUT_MAX_S,
     DATABASE,
     DEFAULT_REASON,
     TEXT_MAX,
@@ -40,7 +39,6 @@ from ctdbpy.wire.maintenance import (
 from ctdbpy.wire.nodes import NodeEntry
 
 _TIMEOUT_S: Final = 10.0
-FINISH_DRAIN: Final = Job("drain", timeout_s=CLIENTS_TIMEOUT_MAX_S + 600, is_essential=True)
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,80 +49,78 @@ class _Drain:
     force: bool = False
 
 
-#: 00.ctdb.script calls this module in `monitor` only while the file exists.
-_DRAIN: Final = StateFile("maintenance/drain", _Drain)
+_DRAIN: Final = StateFile(DRAIN_FILE, _Drain)
 #: This node has stopped itself for its record once, since the daemon's start.
 _STOPPED: Final = Marker("maintenance/stopped")
 
 
-def run(event: ScriptEvent) -> None:
+def run(node: Node, event: Event) -> None:
     """Handle an event, or `finish` a drain. Raises ServiceError if the node is to stay stopped."""
+    if event.name == "init":
+        _note_start(node)
+        return
     if event.name == "finish":
-        jobs.trigger(event, FINISH_DRAIN)
+        jobs.trigger(node, FINISH_DRAIN)
         return
     try:
-        with _connect(event) as connection:
-            node = Cluster(connection).node(connection.pnn)
-            record = find_record(connection, node)
-            if event.name == "startup" and record and record.reason and _is_new(event, node, record):
+        with node.connect(timeout_s=_TIMEOUT_S) as connection:
+            entry = Cluster(connection).node(connection.pnn)
+            record = find_record(connection, entry)
+            if event.name == "startup" and record and record.reason and _is_new(node, entry, record):
                 connection.ask(Control.STOP_NODE)
-                _STOPPED.set(event)
+                _STOPPED.set(node)
                 raise ServiceError(
                     codes.STAYS_STOPPED(because=codes.DRAINED(by=record.by, note=record.reason))
                 )
-            _follow(event, connection, node, record)
+            _follow(node, connection, entry, record)
     except ClientError as error:
-        event.warnings.append(f"WARNING: cannot check whether this node's maintenance is over: {error}")
+        node.warnings.append(f"WARNING: cannot check whether this node's maintenance is over: {error}")
 
 
-def note_start(event: ScriptEvent) -> None:
+def _note_start(node: Node) -> None:
     """At `init`: keep the records as the daemon finds them, before it fetches those of the other nodes."""
-    for path in configured.paths(event).persistent.glob(f"{DATABASE}.*"):
+    for path in configured.paths(node).persistent.glob(f"{DATABASE}.*"):
         if path.suffix[1:].isdigit():
             with suppress(OSError):
-                shutil.copyfile(path, _directory(event) / "at-start")
+                shutil.copyfile(path, _directory(node) / "at-start")
 
 
-def _is_new(event: ScriptEvent, node: NodeEntry, record: Maintenance) -> bool:
+def _is_new(node: Node, entry: NodeEntry, record: Maintenance) -> bool:
     """Whether the daemon has started without knowing the record, as it does on a new disk."""
-    known = read_maintenance(_directory(event) / "at-start", node.address.host)
-    return known != record and not _STOPPED.exists(event)
+    known = read_maintenance(_directory(node) / "at-start", entry.address.host)
+    return known != record and not _STOPPED.exists(node)
 
 
-def _follow(event: ScriptEvent, connection: Connection, node: NodeEntry, record: Maintenance | None) -> None:
+def _follow(node: Node, connection: Connection, entry: NodeEntry, record: Maintenance | None) -> None:
     """Finish a drain whose command has died. Delete the record when the node serves again."""
-    drain = _DRAIN.read(event) or _Drain()
+    drain = _DRAIN.read(node) or _Drain()
     if drain.process and process_exists(connection, *drain.process):
         return
-    if record and node.flags & OUT_OF_SERVICE:
-        _DRAIN.write(event, _Drain(force=is_forced(event)))
-        if drain.process and not node.flags & NodeFlag.STOPPED:
-            jobs.trigger(event, FINISH_DRAIN)
+    if record and entry.flags & OUT_OF_SERVICE:
+        _DRAIN.write(node, _Drain(force=is_forced(node)))
+        if drain.process and not entry.flags & NodeFlag.STOPPED:
+            jobs.trigger(node, FINISH_DRAIN)
         return
     if record:
-        _store(connection, node.pnn, b"")
-    _DRAIN.delete(event)
+        _store(connection, entry.pnn, b"")
+    _DRAIN.delete(node)
 
 
-def is_draining(event: ScriptEvent, connection: Connection) -> bool:
+def is_draining(node: Node, connection: Connection) -> bool:
     """Whether a drain of this node has begun, and no administrator has resumed the node since."""
     flags = Cluster(connection).node(connection.pnn).flags
-    return bool(flags & OUT_OF_SERVICE) and _DRAIN.exists(event)
+    return bool(flags & OUT_OF_SERVICE) and _DRAIN.exists(node)
 
 
-def is_forced(event: ScriptEvent) -> bool:
+def is_forced(node: Node) -> bool:
     """Whether that drain was begun with `--force`."""
-    drain = _DRAIN.read(event)
+    drain = _DRAIN.read(node)
     return drain is not None and drain.force
 
 
-# These actions need no trust: a peer on a link without TLS can stop nodes and commit records anyway.
-@action("maintenance.begin", script="00.ctdb", needs_trust=False)
-def begin(
-    event: ScriptEvent, *, node: int, reason: str, by: str, terms: dict[str, Any] | None = None
-) -> None:
+def begin(this_node: Node, *, node: int, reason: str, by: str, terms: dict[str, Any] | None = None) -> None:
     """Record a node's maintenance. A repeated drain without a reason changes only the terms of the record."""
-    with _connect(event) as connection:
+    with this_node.connect(timeout_s=_TIMEOUT_S) as connection:
         entry = Cluster(connection).node(node)
         record = earlier = find_record(connection, entry) if entry.flags & OUT_OF_SERVICE else None
         if record is None or replaces(reason, record):
@@ -144,25 +140,19 @@ def replaces(reason: str, earlier: Maintenance) -> bool:
     return bool(reason)
 
 
-@action("maintenance.end", script="00.ctdb", needs_trust=False)
-def end(event: ScriptEvent, *, node: int) -> None:
+def end(this_node: Node, *, node: int) -> None:
     """Delete a node's record."""
-    with _connect(event) as connection:
+    with this_node.connect(timeout_s=_TIMEOUT_S) as connection:
         _store(connection, node, b"")
 
 
-@action("maintenance.expect", script="00.ctdb", needs_trust=False)
-def expect(event: ScriptEvent, *, process: list[int] | None, force: bool) -> None:
+def expect(node: Node, *, process: list[int] | None, force: bool) -> None:
     """This node is being drained by the command with this node and pid. None: that command has ended."""
-    _DRAIN.write(event, _Drain(process, force))
+    _DRAIN.write(node, _Drain(process, force))
 
 
-def _directory(event: ScriptEvent) -> Path:
-    return event.state_dir("maintenance")
-
-
-def _connect(event: ScriptEvent) -> Connection:
-    return Connection(configured.daemon_socket(event), timeout_s=_TIMEOUT_S)
+def _directory(node: Node) -> Path:
+    return node.state_dir("maintenance")
 
 
 def _store(connection: Connection, pnn: int, value: bytes) -> None:

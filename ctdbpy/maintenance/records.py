@@ -15,6 +15,7 @@ from ctdbpy.client.maintenance import OUT_OF_SERVICE, find_record
 from ctdbpy.client.nodes import Cluster, active
 from ctdbpy.client.presence import may_exist
 from ctdbpy.errors import ClientError
+from ctdbpy.maintenance.subject import BEGIN_MAINTENANCE, END_MAINTENANCE, EXPECT_DRAIN
 from ctdbpy.wire.constants import UNKNOWN_PNN
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.maintenance import DATABASE, DrainTerms
@@ -26,7 +27,6 @@ def begin(connection: Connection, pnn: int, reason: str, by: str, terms: DrainTe
     The terms are recorded only if an active node's release knows them.
     """
     # Imported here because they load libtdb, which most commands do not need.
-    from ctdbpy.maintenance import own_record
     from ctdbpy.runtime.node_actions import run_on_node
 
     by = by or _user_name()
@@ -35,10 +35,10 @@ def begin(connection: Connection, pnn: int, reason: str, by: str, terms: DrainTe
     def write(writer: int) -> None:
         if terms and writer in able:
             run_on_node(
-                connection, writer, own_record.begin, node=pnn, reason=reason, by=by, terms=asdict(terms)
+                connection, writer, BEGIN_MAINTENANCE, node=pnn, reason=reason, by=by, terms=asdict(terms)
             )
         else:
-            run_on_node(connection, writer, own_record.begin, node=pnn, reason=reason, by=by)
+            run_on_node(connection, writer, BEGIN_MAINTENANCE, node=pnn, reason=reason, by=by)
 
     _on_active_node(connection, f"record the maintenance of node {pnn}", write, preferred=able)
 
@@ -46,11 +46,10 @@ def begin(connection: Connection, pnn: int, reason: str, by: str, terms: DrainTe
 @contextmanager
 def draining(connection: Connection, pnn: int, *, force: bool) -> Iterator[None]:
     """If this process is interrupted or dies within the block, a node that it has disabled drains itself."""
-    from ctdbpy.maintenance import own_record
     from ctdbpy.runtime.node_actions import run_on_nodes
 
     def expect(process: list[int] | None) -> bool:
-        return bool(run_on_nodes(connection, [pnn], own_record.expect, process=process, force=force)[0])
+        return bool(run_on_nodes(connection, [pnn], EXPECT_DRAIN, process=process, force=force)[0])
 
     goes_on = expect([connection.pnn, os.getpid()])
     try:
@@ -85,14 +84,13 @@ def end(connection: Connection, pnn: int) -> None:
 
 def delete(connection: Connection, pnn: int) -> None:
     """Delete a node's record, whatever its state. Raises ClientError."""
-    from ctdbpy.maintenance import own_record
     from ctdbpy.runtime.node_actions import run_on_node
 
     if may_exist(connection, DATABASE):
         _on_active_node(
             connection,
             f"end the maintenance of node {pnn}",
-            lambda writer: run_on_node(connection, writer, own_record.end, node=pnn),
+            lambda writer: run_on_node(connection, writer, END_MAINTENANCE, node=pnn),
         )
 
 

@@ -32,7 +32,7 @@ from ctdbpy.maintenance.departure import DrainEnded
 from ctdbpy.maintenance.packages import MARKER, ArbiterHost, Host, Installation, Package
 from ctdbpy.runtime.node_actions import run_on_node
 from ctdbpy.servers.facts.locations import CEPH_NEW, direct_module
-from ctdbpy.servers.smb import share_list
+from ctdbpy.servers.smb.subject import LIST_SHARES
 from ctdbpy.wire.arbiter import ReplyFlag, split_endpoint
 from ctdbpy.wire.cluster_keys import ClusterKey
 from ctdbpy.wire.constants import NodeFlag, flag_names
@@ -174,7 +174,7 @@ class RollingUpgrade:
     def _warn_of_ceph_new(self, cluster: Cluster) -> None:
         """This comes before a refusal of the next Samba, which the administrator would install by hand."""
         with suppress(ClientError):  # The daemon may be of a release without this action.
-            listed = run_on_node(cluster.connection, cluster.connection.pnn, share_list.list_)
+            listed = run_on_node(cluster.connection, cluster.connection.pnn, LIST_SHARES)
             if names := [
                 each["share"] for each in listed if direct_module(each.get("modules", ())) == CEPH_NEW
             ]:

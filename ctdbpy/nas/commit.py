@@ -25,8 +25,7 @@ from ctdbpy.nas.grants import walk_queue
 from ctdbpy.nas.grants.messages import Grant, Walk
 from ctdbpy.nas.grants.walks import start_due
 from ctdbpy.runtime import typed_json
-from ctdbpy.runtime.actions import action
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
 from ctdbpy.servers.storage import share_database, shared_directory
 from ctdbpy.servers.storage.acls import Access
 from ctdbpy.wire.controls import Control
@@ -58,15 +57,13 @@ class Convergence(TypedDict):
     failures: list[tuple[str, int, str]]
 
 
-@action("nas.read", script="00.ctdb")
-def read(event: ScriptEvent) -> dict[str, Any]:
+def read(node: Node) -> dict[str, Any]:
     """The document."""
-    return store.read(event).to_data()
+    return store.read(node).to_data()
 
 
-@action("nas.commit", script="00.ctdb")
 def commit(
-    event: ScriptEvent,
+    node: Node,
     *,
     changes: dict[str, Fields | None],
     expected: dict[str, int | None],
@@ -89,10 +86,10 @@ def commit(
 
     try:
         values = decode_changes(changes)
-        _check_paths(values, store.read(event))
+        _check_paths(values, store.read(node))
         if walks:
-            walk_queue.require_room(event)
-        with store.transaction(event, store_walks) as document:
+            walk_queue.require_room(node)
+        with store.transaction(node, store_walks) as document:
             if document.has_revisions(expected):
                 revision = document.propose(values, used_ids, steps) if values else document.revision
     except CtdbpyError as error:
@@ -101,22 +98,21 @@ def commit(
         return Committed(revision=None, refusal=to_refusal(error))
     if walks:
         with suppress(CtdbpyError):  # Otherwise the next health check of any node starts it.
-            start_due(event, walk_queue.read(event))
+            start_due(node, walk_queue.read(node))
     return Committed(revision=revision, refusal=None)
 
 
-@action("nas.wait", script="00.ctdb")
-def wait(event: ScriptEvent, *, revision: int) -> Convergence:
+def wait(node: Node, *, revision: int) -> Convergence:
     """Wait some seconds for a change to settle, and for the nodes to return from what has failed of it."""
-    with store.connect(event) as connection:
+    with store.connect(node) as connection:
         cluster, seen = Cluster(connection, limit_s=_WAIT_S), None
-        document = store.read(event)
+        document = store.read(node)
 
         def is_settled() -> bool | None:
             nonlocal document, seen
             number = connection.try_ask(Control.GET_DB_SEQNUM, db_id_of(share_database.DATABASE))
             if number != seen:
-                document, seen = store.read(event), number
+                document, seen = store.read(node), number
             return not document.waits_for(revision, active(cluster.nodes())) or None
 
         with suppress(TimeUp):
@@ -125,7 +121,7 @@ def wait(event: ScriptEvent, *, revision: int) -> Convergence:
         store.notify(connection, waits_for)
         if not waits_for and document.unsettled(revision):
             # The node that it was waiting for has left.
-            with store.transaction(event) as document:
+            with store.transaction(node) as document:
                 pass
             waits_for = document.waits_for(revision, active(cluster.nodes()))
     failures = [(key, each.node, each.error) for each in document.failures_of(revision) for key in each.keys]

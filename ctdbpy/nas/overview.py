@@ -17,8 +17,8 @@ from typing import Final, NotRequired, TypedDict
 from ctdbpy.config.schema import mounts
 from ctdbpy.host.ip import connections
 from ctdbpy.host.ip.netlink import Netlink
-from ctdbpy.runtime.actions import action, script_options
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
+from ctdbpy.runtime.options import script_options
 from ctdbpy.servers.storage import directories, expected_mounts, space
 
 _ROWS_MAX: Final = 20
@@ -48,8 +48,7 @@ class NodeOverview(TypedDict):
     clients: dict[str, list[str]]
 
 
-@action("overview.read", script="00.ctdb", needs_trust=False)
-def read(event: ScriptEvent) -> NodeOverview:
+def read(node: Node) -> NodeOverview:
     """Describe the servers whose scripts are enabled."""
     overview = NodeOverview(rows=[], count=0, clients={})
     for script, protocol, describe in (
@@ -57,21 +56,21 @@ def read(event: ScriptEvent) -> NodeOverview:
         ("60.nfs", "NFS", _describe_nfs),
         ("70.iscsi", "iSCSI", _describe_iscsi),
     ):
-        if event.is_enabled(script):
-            rows, ports = describe(event)
+        if node.is_enabled(script):
+            rows, ports = describe(node)
             overview["rows"] += sorted(rows, key=lambda each: each["share"].casefold())[:_ROWS_MAX]
             overview["count"] += len(rows)
             overview["clients"][protocol] = _clients_at(ports)
-    add_space(event, overview["rows"])
+    add_space(node, overview["rows"])
     return overview
 
 
-def add_space(event: ScriptEvent, rows: list[Row]) -> None:
+def add_space(node: Node, rows: list[Row]) -> None:
     """Measure the directories. A file system that hangs costs only its own rows their figures."""
     table = mounts.read_mounts()
     by_device: dict[str, list[Row]] = defaultdict(list)
     measured = [row for row in rows if row["directory"]]
-    unmounted = expected_mounts.missing_mount_points(event, [row["directory"] for row in measured])
+    unmounted = expected_mounts.missing_mount_points(node, [row["directory"] for row in measured])
     for row in measured:
         if row["directory"] in unmounted:
             row["error"] = space.describe_unmounted(unmounted[row["directory"]])
@@ -79,7 +78,7 @@ def add_space(event: ScriptEvent, rows: list[Row]) -> None:
             mount = mounts.containing_mount(row["directory"], table)
             by_device[mount.device if mount else ""].append(row)
     for device, group in by_device.items():
-        state_dir = event.state_dir(f"overview/device-{device}")
+        state_dir = node.state_dir(f"overview/device-{device}")
         paths = [row["directory"] for row in group]
         try:
             results = directories.probe_in_child(
@@ -95,11 +94,11 @@ def add_space(event: ScriptEvent, rows: list[Row]) -> None:
                 row["free_bytes"] = result["free_bytes"]
 
 
-def _describe_smb(event: ScriptEvent) -> tuple[list[Row], list[int]]:
+def _describe_smb(node: Node) -> tuple[list[Row], list[int]]:
     """The file shares as of the last health check, and smbd's ports."""
     from ctdbpy.servers.smb import configuration_cache
 
-    configuration = configuration_cache.load(event)
+    configuration = configuration_cache.load(node)
     if configuration is None:
         return [], []
     rows = []
@@ -114,13 +113,13 @@ def _describe_smb(event: ScriptEvent) -> tuple[list[Row], list[int]]:
     return rows, configuration.ports()
 
 
-def _describe_nfs(event: ScriptEvent) -> tuple[list[Row], list[int]]:
+def _describe_nfs(node: Node) -> tuple[list[Row], list[int]]:
     """The exports in the server's files, by the paths that clients mount, and its port."""
     from ctdbpy.servers.nfs.servers.selection import configured_server
 
     rows = {}
-    with script_options("60.nfs", event.name) as nfs_event:
-        server = configured_server(nfs_event)
+    with script_options(node, "60.nfs") as nfs_node:
+        server = configured_server(nfs_node)
         for export in server.all_exports():
             path = export["path"]
             name = export.get("pseudo", path)
@@ -129,12 +128,12 @@ def _describe_nfs(event: ScriptEvent) -> tuple[list[Row], list[int]]:
         return list(rows.values()), [server.profile().port]
 
 
-def _describe_iscsi(event: ScriptEvent) -> tuple[list[Row], list[int]]:
+def _describe_iscsi(node: Node) -> tuple[list[Row], list[int]]:
     """The declared LUNs, and tgtd's port."""
     from ctdbpy.servers.iscsi import events, stgt
 
     rows = []
-    for target in events.declared_targets(event):
+    for target in events.declared_targets(node):
         for lun in target.luns:
             name = f"{target.name}/{lun.number}"
             rows.append(Row(protocol="iSCSI", share=name, path=lun.file, directory=os.path.dirname(lun.file)))

@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import time
 from datetime import UTC, datetime
-from typing import Final
 
 from ctdbpy.client.nodes import Cluster, connected
 from ctdbpy.conditions import codes
@@ -14,32 +13,30 @@ from ctdbpy.errors import CtdbpyError, ServiceError
 from ctdbpy.nas import store
 from ctdbpy.nas.core.value import ServedDirectory
 from ctdbpy.nas.entries import Export, Share
+from ctdbpy.nas.subject import FOLLOW_SNAPSHOT_SCHEDULES
 from ctdbpy.runtime import jobs
-from ctdbpy.runtime.actions import action
-from ctdbpy.runtime.event import ScriptEvent
-from ctdbpy.runtime.jobs import Job, Outcome
+from ctdbpy.runtime.declarations import Outcome
+from ctdbpy.runtime.node import Node
 from ctdbpy.servers.storage import snapshot_schedule, snapshots
 from ctdbpy.wire.controls import Control
 
-JOB: Final = Job("snapshots", timeout_s=1200, interval_s=60)
 
-
-def follow(event: ScriptEvent, *, is_needed: bool) -> None:
+def follow(node: Node, *, is_needed: bool) -> None:
     """Give a new schedule its first snapshot now. is_needed: this node serves an entry with a schedule."""
     if is_needed:
-        jobs.trigger(event, JOB)
+        jobs.trigger(node, FOLLOW_SNAPSHOT_SCHEDULES)
 
 
-def follow_schedules(event: ScriptEvent) -> Outcome:
+def follow_schedules(node: Node) -> Outcome:
     """Take and delete snapshots by the schedule of each share and export. Reports one problem of a kind."""
     try:
         # A node that is out of service may have an old schedule, and would delete too much.
-        if not store.is_current(event):
+        if not store.is_current(node):
             return Outcome(None, needs_retry=True)
-        by_path = _scheduled_entries(event)
+        by_path = _scheduled_entries(node)
         if not by_path:
             return Outcome()
-        now = _cluster_time(event)
+        now = _cluster_time(node)
     except CtdbpyError:
         # The cluster recovers, or the reconciler reports why the desired state cannot be read.
         return Outcome(None, needs_retry=True)
@@ -58,12 +55,12 @@ def follow_schedules(event: ScriptEvent) -> Outcome:
     return Outcome(failed[:1] + in_future[:1])
 
 
-def _scheduled_entries(event: ScriptEvent) -> dict[str, list[ServedDirectory]]:
+def _scheduled_entries(node: Node) -> dict[str, list[ServedDirectory]]:
     """The entries that have a schedule, by directory. Empty if this node serves none of them."""
-    document = store.read(event)
+    document = store.read(node)
     served = document.with_directories()
     scripts = {each.script for each in served if each.snapshots}
-    if not any(map(event.is_enabled, scripts)):
+    if not any(map(node.is_enabled, scripts)):
         return {}
     # Snapshots belong to a directory, which several entries may serve.
     changing = {each.path for each in served if not document.entries[each.key].is_settled}
@@ -74,10 +71,9 @@ def _scheduled_entries(event: ScriptEvent) -> dict[str, list[ServedDirectory]]:
     return by_path
 
 
-@action("snapshots.take", script="00.ctdb")
-def take(event: ScriptEvent, *, share: str) -> str:
+def take(node: Node, *, share: str) -> str:
     """Take a snapshot of a share, or of the export with this path, now. Returns its time."""
-    document, now = store.read(event), _cluster_time(event)
+    document, now = store.read(node), _cluster_time(node)
     found = document.get(Share, share) or document.get(Export, share)
     if found is not None and found.client:
         raise ServiceError(
@@ -90,9 +86,9 @@ def take(event: ScriptEvent, *, share: str) -> str:
     return now.strftime("%Y-%m-%d %H:%M:%S UTC")
 
 
-def _cluster_time(event: ScriptEvent) -> datetime:
+def _cluster_time(node: Node) -> datetime:
     """The median of the nodes' clocks; of two, the earlier. A node that is ahead would delete too much."""
-    with store.connect(event) as connection:
+    with store.connect(node) as connection:
         answers = connection.ask_each(Control.UPTIME, nodes=connected(Cluster(connection).nodes()))
     clocks_s = sorted(each.now.time_s for each in answers.values()) or [time.time()]
     return datetime.fromtimestamp(clocks_s[(len(clocks_s) - 1) // 2], UTC)

@@ -23,9 +23,8 @@ from ctdbpy.nas.core.ports import Applied
 from ctdbpy.nas.core.state import Entry
 from ctdbpy.nas.document import SALVAGE, Document
 from ctdbpy.nas.entries import Export
-from ctdbpy.runtime import configured
-from ctdbpy.runtime.actions import action
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.nas.subject import WAKE_RECONCILER
+from ctdbpy.runtime.node import Node
 from ctdbpy.runtime.node_actions import start_on_nodes
 from ctdbpy.runtime.state import Lifetime, StateFile
 from ctdbpy.servers.nfs import export_table
@@ -33,29 +32,27 @@ from ctdbpy.servers.storage import share_database
 
 #: What this node has applied, by key.
 APPLIED: Final = StateFile("nas.json", dict[str, Applied], Lifetime.LASTING)
-#: See `node.wake`.
-WAKE_ACTION: Final = "document.wake"
 _KEY: Final = b"nas"
 _TIMEOUT_S: Final = 20.0
 #: Another node may be storing thousands of shares.
 _LOCK_TIMEOUT_S: Final = 600.0
 
 
-def connect(event: ScriptEvent) -> Connection:
+def connect(node: Node) -> Connection:
     """A connection to this node's daemon."""
-    return Connection(configured.daemon_socket(event), timeout_s=_TIMEOUT_S)
+    return node.connect(timeout_s=_TIMEOUT_S)
 
 
-def read(event: ScriptEvent) -> Document:
+def read(node: Node) -> Document:
     """This node's copy of the document. A commit changes the copies of all active nodes at once."""
-    records = share_database.fetch(event, _KEY, *compat.KEYS)
+    records = share_database.fetch(node, _KEY, *compat.KEYS)
     return decode(records.__getitem__)
 
 
-def last_applied(event: ScriptEvent) -> Document:
+def last_applied(node: Node) -> Document:
     """The entries that this node has applied, from its own disk."""
     document = Document()
-    for key, applied in (APPLIED.read(event) or {}).items():
+    for key, applied in (APPLIED.read(node) or {}).items():
         if not applied.get("is_pending"):
             document.entries[key] = Entry(applied["revision"], applied["wanted"])
             document.revision = max(document.revision, applied["revision"])
@@ -64,26 +61,24 @@ def last_applied(event: ScriptEvent) -> Document:
     return document
 
 
-@action("document.is_readable", script="00.ctdb")
-def is_readable(event: ScriptEvent) -> bool:
+def is_readable(node: Node) -> bool:
     """Whether this node's copy of the document is sound."""
     with suppress(CheckError):
-        read(event)
+        read(node)
         return True
     return False
 
 
-@action("document.salvage", script="00.ctdb")
-def salvage(event: ScriptEvent) -> None:
+def salvage(node: Node) -> None:
     """If the document cannot be read, put it aside, and store `last_applied` in its place."""
-    with connect(event) as connection, share_database.transaction(connection) as started:
+    with connect(node) as connection, share_database.transaction(connection) as started:
         with suppress(CheckError):
             decode(started.fetch)
             return
         try:
             document = Document.from_data(json.loads(started.fetch(_KEY)))  # Another record is unreadable.
         except (CheckError, ValueError):
-            document = last_applied(event)
+            document = last_applied(node)
         if not document.entries:
             raise CheckError(
                 "cannot replace the desired state: this node has applied nothing; use another one"
@@ -95,32 +90,32 @@ def salvage(event: ScriptEvent) -> None:
         for key, value in encode(document).items():
             started.store(key, value)
         change = Change(f"database/{share_database.DATABASE}", RESTORED, reason="it was unreadable")
-        records = trail.append(started, [change], connection.pnn, event.author)
+        records = trail.append(started, [change], connection.pnn, node.author)
     trail.log_records(records)
 
 
-def is_current(event: ScriptEvent) -> bool:
+def is_current(node: Node) -> bool:
     """Whether this node is active, so that its copy has all commits."""
-    with connect(event) as connection:
+    with connect(node) as connection:
         return connection.pnn in active(Cluster(connection).nodes())
 
 
 @contextmanager
 def transaction(
-    event: ScriptEvent, extend: Callable[[Transaction], list[Change]] = lambda _started: []
+    node: Node, extend: Callable[[Transaction], list[Change]] = lambda _started: []
 ) -> Iterator[Document]:
     """Commit the block's changes of the document. If that asks for something new, tell the nodes.
 
     extend: runs after the block. It may store further records, and returns what the audit trail says of them.
     """
-    with connect(event) as connection:
+    with connect(node) as connection:
         with share_database.transaction(connection) as started:
             document = decode(started.fetch)
             before = document.revision
             earlier = history.snapshot(document)
             yield document
             changes = history.changes_between(earlier, document) + extend(started)
-            records = trail.append(started, changes, connection.pnn, event.author)
+            records = trail.append(started, changes, connection.pnn, node.author)
             document.settle(active(Cluster(connection).nodes()))
             for key, value in encode(document).items():
                 started.store(key, value)
@@ -130,15 +125,15 @@ def transaction(
 
 
 @contextmanager
-def locked(event: ScriptEvent) -> Iterator[None]:
+def locked(node: Node) -> Iterator[None]:
     """Exclude the other nodes from Samba's configuration: they share the registry, and perhaps smb.conf."""
-    with connect(event) as connection, ClusterMutex(connection, "ctdbpy_samba", limit_s=_LOCK_TIMEOUT_S):
+    with connect(node) as connection, ClusterMutex(connection, "ctdbpy_samba", limit_s=_LOCK_TIMEOUT_S):
         yield
 
 
 def notify(connection: Connection, nodes: list[int]) -> None:
     """Have these nodes reconcile themselves now. One that misses this does so at its next health check."""
-    start_on_nodes(connection, nodes, WAKE_ACTION)
+    start_on_nodes(connection, nodes, WAKE_RECONCILER.name)
 
 
 def encode(document: Document) -> dict[bytes, bytes]:

@@ -17,18 +17,18 @@ from typing import Final
 
 from ctdbpy.config.parsing.addresses import parse_address
 from ctdbpy.runtime import configured
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
 
 _TCP_LISTEN: Final = "0A"
 _PROC_NET: Final = Path("/proc/net")
 
 
-def public(event: ScriptEvent) -> list[str]:
+def public(node: Node) -> list[str]:
     """The public addresses that this node may host, in the order of the file. Raises ServiceError."""
-    if configured.has_cluster_file(event):
-        return [each.address for each in configured.public_addresses(event)]
+    if configured.has_cluster_file(node):
+        return [each.address for each in configured.public_addresses(node)]
     try:
-        text = (event.base / "public_addresses").read_text(encoding="utf-8-sig", errors="replace")
+        text = (node.base / "public_addresses").read_text(encoding="utf-8-sig", errors="replace")
     except FileNotFoundError:
         return []
     # Skip comments and invalid lines. The daemon has already reported the invalid ones.
@@ -36,16 +36,16 @@ def public(event: ScriptEvent) -> list[str]:
     return [address for address in found if address is not None]
 
 
-def public_of_cluster(event: ScriptEvent) -> list[str]:
+def public_of_cluster(node: Node) -> list[str]:
     """The public addresses of all nodes. Upstream's files name only this node's. Raises ServiceError."""
-    file = configured.cluster_file(event)
-    return public(event) if file is None else list(dict.fromkeys(each.address for each in file.addresses))
+    file = configured.cluster_file(node)
+    return public(node) if file is None else list(dict.fromkeys(each.address for each in file.addresses))
 
 
-def hosted(event: ScriptEvent, net: Path = _PROC_NET) -> list[str]:
+def hosted(node: Node, net: Path = _PROC_NET) -> list[str]:
     """The public addresses on this node's interfaces. Raises ServiceError."""
     local_addresses = local(net)
-    return [address for address in public(event) if address in local_addresses]
+    return [address for address in public(node) if address in local_addresses]
 
 
 def local(net: Path = _PROC_NET) -> set[str]:

@@ -16,8 +16,8 @@ from urllib.parse import quote
 
 from ctdbpy.errors import CheckError
 from ctdbpy.host.process import agent_calls
-from ctdbpy.runtime import checks, commands, configured
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime import checks, commands
+from ctdbpy.runtime.node import Node
 
 _START_TIMEOUT_S: Final = 60
 
@@ -45,9 +45,9 @@ class AgentFiles:
         self.conditions = self.directory / "conditions"
 
     @classmethod
-    def of(cls, event: ScriptEvent) -> AgentFiles:
+    def of(cls, node: Node) -> AgentFiles:
         """Those of the daemon that this event is for. Raises CheckError."""
-        return cls(configured.daemon_socket(event))
+        return cls(node.daemon_socket)
 
     @property
     def has_daemon(self) -> bool:

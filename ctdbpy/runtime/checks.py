@@ -23,7 +23,7 @@ from typing import Final
 from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Condition
 from ctdbpy.errors import CheckError, CtdbpyError
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
 
 #: Seconds after which a check reports what it is waiting for. All scripts of an event together have 30 s.
 REPORT_WAIT_AFTER_S: Final = 10
@@ -33,17 +33,17 @@ _HOST_ERRNOS: Final = (errno.EIO, errno.EROFS, errno.EUCLEAN, errno.EBADMSG, err
 
 
 @contextmanager
-def tolerate_check_errors(event: ScriptEvent) -> Iterator[None]:
+def tolerate_check_errors(node: Node) -> Iterator[None]:
     """Run one check. If the check itself has an error, record a status warning and continue."""
     try:
         yield
     except CheckError as error:
-        event.conditions.append(_describe(error, str(error)))
+        node.conditions.append(_describe(error, str(error)))
     except CtdbpyError:
         raise
     except Exception as error:  # A bug in a check says nothing about the service.
         text = f"cannot finish a check: {type(error).__name__}: {error}"
-        event.conditions.append(_describe(error, text))
+        node.conditions.append(_describe(error, text))
 
 
 def _describe(error: BaseException | None, text: str) -> Condition:
@@ -56,7 +56,7 @@ def _describe(error: BaseException | None, text: str) -> Condition:
 
 @contextmanager
 def report_long_wait(
-    event: ScriptEvent,
+    node: Node,
     describe: Callable[[], Condition],
     check_alive: Callable[[], None] = lambda: None,
     *,
@@ -75,7 +75,7 @@ def report_long_wait(
         check_alive()
         if not is_reported:
             is_reported = True
-            event.report_wait(describe())
+            node.report_wait(describe())
         signal.setitimer(signal.ITIMER_REAL, _WATCH_INTERVAL_S)
 
     old_handler = signal.signal(signal.SIGALRM, wake)

@@ -3,15 +3,14 @@
 
 from __future__ import annotations
 
-import os
 import subprocess
 import sys
 from collections.abc import Mapping, Sequence
 
-from ctdbpy.config.paths import Paths
 from ctdbpy.errors import CheckError, ProgramError, ProgramNotStarted, ServiceError
 from ctdbpy.host.process.agent_calls import through_agent
 from ctdbpy.programs import ProgramResult, run_program
+from ctdbpy.runtime.node import Node
 
 
 def run(
@@ -55,10 +54,11 @@ def spawn_detached(argv: Sequence[str], *, pass_fds: Sequence[int] = ()) -> int:
     return process.pid
 
 
-def spawn_event(service: str, event: str, *arguments: str) -> None:
+def spawn_event(node: Node, service: str, event: str, *arguments: str) -> None:
     """Start a resident process that must not wait for an agent, as a job would.
 
-    If there is an agent, the process is forked from that, which saves memory. See `agent.calls.PROGRAMS`.
+    If there is an agent, the process is forked from that, which saves memory.
+    Its subject declares it as a `Resident` for that.
     """
     argv = [sys.executable, "-P", "-m", "ctdbpy.services", service, event, *arguments]
-    spawn_detached(through_agent(Paths.from_environment(os.environ).socket, argv))
+    spawn_detached(through_agent(node.daemon_socket, argv))

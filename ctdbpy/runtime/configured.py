@@ -3,13 +3,11 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
-from pathlib import Path
 from typing import TYPE_CHECKING
 
 from ctdbpy.config.paths import Paths
 from ctdbpy.errors import CheckError, ConfigError
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
 
 # Each function imports its parser itself, because the events of a failover need none of them.
 if TYPE_CHECKING:
@@ -19,61 +17,46 @@ if TYPE_CHECKING:
     from ctdbpy.config.schema.settings import Settings
 
 
-def daemon_socket(event: ScriptEvent) -> Path:
-    """The daemon's socket. It depends on no file. Raises CheckError."""
-    try:
-        return _default_paths(event).socket
-    except ConfigError as error:
-        raise CheckError(str(error)) from None
-
-
-def settings(event: ScriptEvent) -> Settings:
+def settings(node: Node) -> Settings:
     """The daemon's settings. Raises CheckError."""
     from ctdbpy.config.schema.settings import load_ctdb_conf
 
     try:
-        cluster = _load_cluster_file(_default_paths(event))
-        return cluster.settings if cluster else load_ctdb_conf(event.base / "ctdb.conf")[0]
+        cluster = _load_cluster_file(node.default_paths)
+        return cluster.settings if cluster else load_ctdb_conf(node.base / "ctdb.conf")[0]
     except ConfigError as error:
         raise CheckError(str(error)) from None
 
 
-def paths(event: ScriptEvent) -> Paths:
+def paths(node: Node) -> Paths:
     """The daemon's directories and sockets, as configured or by default. Raises CheckError."""
-    return _default_paths(event).with_settings(settings(event))
+    return node.default_paths.with_settings(settings(node))
 
 
-def public_addresses(event: ScriptEvent) -> tuple[ConfiguredAddress, ...]:
+def public_addresses(node: Node) -> tuple[ConfiguredAddress, ...]:
     """The public addresses that this node may have. Raises CheckError."""
     from ctdbpy.config.schema.public_addresses import load_public_addresses
 
     try:
-        default_paths = _default_paths(event)
+        default_paths = node.default_paths
         cluster = _load_cluster_file(default_paths)
         return cluster.public_addresses if cluster else load_public_addresses(default_paths.public_addresses)
     except ConfigError as error:
         raise CheckError(str(error)) from None
 
 
-def cluster_file(event: ScriptEvent) -> ClusterFile | None:
+def cluster_file(node: Node) -> ClusterFile | None:
     """The cluster file, if there is one. Raises CheckError."""
     try:
-        cluster = _load_cluster_file(_default_paths(event))
+        cluster = _load_cluster_file(node.default_paths)
     except ConfigError as error:
         raise CheckError(str(error)) from None
     return cluster.cluster if cluster else None
 
 
-def has_cluster_file(event: ScriptEvent) -> bool:
+def has_cluster_file(node: Node) -> bool:
     """Whether there is a cluster file: upstream's files are then not used. Raises CheckError."""
-    try:
-        return _default_paths(event).cluster.exists()
-    except ConfigError as error:
-        raise CheckError(str(error)) from None
-
-
-def _default_paths(event: ScriptEvent) -> Paths:
-    return replace(Paths.from_environment(event.environ), etc=event.base)
+    return node.default_paths.cluster.exists()
 
 
 def _load_cluster_file(default_paths: Paths) -> Configuration | None:

@@ -16,8 +16,8 @@ from ctdbpy.host.ip import connections, netlink
 from ctdbpy.host.ip.announcements import format_address, pack_address
 from ctdbpy.host.ip.connections import RawSender, TcpSocket
 from ctdbpy.host.ip.netlink import Netlink
-from ctdbpy.runtime import addresses, configured
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime import addresses
+from ctdbpy.runtime.node import Node
 from ctdbpy.wire.addresses import Connection, SockAddr
 from ctdbpy.wire.controls import Control
 
@@ -42,12 +42,12 @@ def kill(address: str) -> None:
         diag.close()
 
 
-def update_tickles(event: ScriptEvent, port: int = 0) -> None:
+def update_tickles(node: Node, port: int = 0) -> None:
     """Make the daemon's list match the current connections to this node's public addresses.
 
     port: only connections to this port; 0 for all ports. Raises ServiceError.
     """
-    hosted = addresses.hosted(event)
+    hosted = addresses.hosted(node)
     if hosted:
         # Most connections of such an address are on its new node, and would look closed.
         kept = _kept_addresses()
@@ -55,7 +55,7 @@ def update_tickles(event: ScriptEvent, port: int = 0) -> None:
     if not hosted:
         return
     try:
-        with Daemon(configured.daemon_socket(event), timeout_s=10.0) as daemon:
+        with Daemon(node.daemon_socket, timeout_s=10.0) as daemon:
             known = set()
             for address in hosted:
                 known.update(daemon.ask(Control.GET_TCP_TICKLE_LIST, SockAddr(address, port)).connections)

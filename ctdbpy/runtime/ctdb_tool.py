@@ -12,8 +12,8 @@ from typing import Final
 
 from ctdbpy.errors import ServiceError
 from ctdbpy.host.process.agent_calls import through_agent
-from ctdbpy.runtime import commands, configured
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime import commands
+from ctdbpy.runtime.node import Node
 
 #: Shorter than the event's timeout, so that the error text names the command that got no answer.
 _TIMEOUT_S: Final = 10.0
@@ -33,22 +33,22 @@ class NodeStatus:
         return not self.flags.isdisjoint(flags)
 
 
-def run(event: ScriptEvent, *arguments: str, input: str = "", timeout_s: float = _TIMEOUT_S) -> str:
+def run(node: Node, *arguments: str, input: str = "", timeout_s: float = _TIMEOUT_S) -> str:
     """Run the tool and return its output. Raises ServiceError if it fails."""
-    return commands.run([*_program(event), *arguments], timeout_s=timeout_s, input=input).output
+    return commands.run([*_program(node), *arguments], timeout_s=timeout_s, input=input).output
 
 
-def run_unchecked(event: ScriptEvent, *arguments: str) -> str:
+def run_unchecked(node: Node, *arguments: str) -> str:
     """Run the tool and return its output, even if it fails: some exit statuses report the state of nodes.
 
     Raises ServiceError if it cannot be run.
     """
-    return commands.run([*_program(event), *arguments], timeout_s=_TIMEOUT_S, check=False).output
+    return commands.run([*_program(node), *arguments], timeout_s=_TIMEOUT_S, check=False).output
 
 
-def node_statuses(event: ScriptEvent) -> list[NodeStatus]:
+def node_statuses(node: Node) -> list[NodeStatus]:
     """All nodes except deleted ones, in order. Raises ServiceError."""
-    rows = _parse_rows(run_unchecked(event, "-X", "nodestatus", "all"))
+    rows = _parse_rows(run_unchecked(node, "-X", "nodestatus", "all"))
     if not rows:
         raise ServiceError("cannot get the status of the nodes: 'ctdb -X nodestatus all' prints nothing")
     try:
@@ -65,33 +65,33 @@ def node_statuses(event: ScriptEvent) -> list[NodeStatus]:
         raise ServiceError(f"cannot get the status of the nodes: unexpected answer ({error})") from None
 
 
-def hosted_addresses(event: ScriptEvent) -> dict[str, str]:
+def hosted_addresses(node: Node) -> dict[str, str]:
     """The public addresses on this node: address -> interface. Raises ServiceError."""
-    rows = _parse_rows(run(event, "-v", "-X", "ip"))
+    rows = _parse_rows(run(node, "-v", "-X", "ip"))
     return {row["Public IP"]: row["ActiveInterfaces"] for row in rows if row.get("ActiveInterfaces")}
 
 
-def interfaces(event: ScriptEvent) -> list[str]:
+def interfaces(node: Node) -> list[str]:
     """The interfaces of this node's public addresses. Raises ServiceError."""
-    return sorted(row["Name"] for row in _parse_rows(run(event, "-X", "ifaces")) if row.get("Name"))
+    return sorted(row["Name"] for row in _parse_rows(run(node, "-X", "ifaces")) if row.get("Name"))
 
 
-def tunable(event: ScriptEvent, name: str) -> int:
+def tunable(node: Node, name: str) -> int:
     """A tunable's value. Raises ServiceError."""
-    text = run(event, "getvar", name)
+    text = run(node, "getvar", name)
     value = text.partition("=")[2].strip()
     if not value.isdecimal():
         raise ServiceError(f"cannot get tunable {name}: the tool prints '{text.strip()}'")
     return int(value)
 
 
-def persistent_database_names(event: ScriptEvent) -> list[str]:
+def persistent_database_names(node: Node) -> list[str]:
     """The names of the persistent databases. Raises ServiceError."""
-    return [row["Name"] for row in _parse_rows(run(event, "-X", "getdbmap")) if row.get("Persistent") == "1"]
+    return [row["Name"] for row in _parse_rows(run(node, "-X", "getdbmap")) if row.get("Persistent") == "1"]
 
 
-def _program(event: ScriptEvent) -> Sequence[str]:
-    return through_agent(configured.daemon_socket(event), event.option_list("CTDB", "ctdb"))
+def _program(node: Node) -> Sequence[str]:
+    return through_agent(node.daemon_socket, node.option_list("CTDB", "ctdb"))
 
 
 def _parse_rows(output: str) -> list[dict[str, str]]:

@@ -13,31 +13,32 @@ import shlex
 
 from ctdbpy.errors import ServiceError
 from ctdbpy.runtime import configured, connections
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.event import Event
+from ctdbpy.runtime.node import Node
 
 
-def run(event: ScriptEvent) -> None:
+def run(node: Node, event: Event) -> None:
     """Run one function. Raises ServiceError."""
     match event.name, event.arguments:
         case "directories", ():
-            paths = configured.paths(event)
+            paths = configured.paths(node)
             for name, value in zip(("", "_PERSISTENT", "_STATE"), paths.databases, strict=True):
-                event.output.append(f"CTDB_DBDIR{name}={shlex.quote(str(value))}")
+                node.output.append(f"CTDB_DBDIR{name}={shlex.quote(str(value))}")
         case "setting", (section, option):
-            event.output.append(_setting(event, section, option))
+            node.output.append(_setting(node, section, option))
         case "kill-connections", (address,):
             connections.kill(address)
         case "update-tickles", arguments if all(map(str.isdecimal, arguments)) and len(arguments) < 2:
-            connections.update_tickles(event, *map(int, arguments))
+            connections.update_tickles(node, *map(int, arguments))
         case _:
             raise ServiceError(
                 f"cannot do '{' '.join((event.name, *event.arguments))}': there is no such function"
             )
 
 
-def _setting(event: ScriptEvent, section: str, option: str) -> str:
-    paths = configured.paths(event)
-    settings = configured.settings(event)
+def _setting(node: Node, section: str, option: str) -> str:
+    paths = configured.paths(node)
+    settings = configured.settings(node)
     match section, option:
         case "cluster", "cluster lock" | "recovery lock":
             return settings.lock or ""

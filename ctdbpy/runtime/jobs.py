@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Background work: how a service declares a job, and asks the node's agent for it.
+"""Background work: how a service asks the node's agent for a job.
 
 Work belongs into a job if it may take longer than an event has, or must not be cancelled like `monitor`.
 The agent runs each job in a process of its own, with the options of the script that has last asked for it.
-`ctdbpy.agent.job_table` names the function of each job. Without a daemon, no job runs.
+Without a daemon, no job runs.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ import json
 import os
 import time
 import zlib
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import asdict, dataclass, replace
 from typing import Final
@@ -23,7 +23,8 @@ from ctdbpy.conditions.condition import Condition
 from ctdbpy.errors import CheckError, ClientError
 from ctdbpy.runtime import checks
 from ctdbpy.runtime.agent_files import AgentFiles, ensure_agent, start_without_agent
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.declarations import Job
+from ctdbpy.runtime.node import Node
 from ctdbpy.waiting import attempts
 
 #: An agent starts, or replaces a hung one, within seconds. The status mentions only a longer absence.
@@ -31,38 +32,6 @@ _AGENT_DOWN_AFTER_S: Final = 40
 #: Essential jobs do not wait longer for an agent.
 _ESSENTIAL_WAIT_S: Final = 10
 _POLL_INTERVAL_S: Final = 0.05
-
-
-@dataclass(frozen=True, slots=True)
-class Job:
-    """One kind of background work.
-
-    timeout_s: a longer run is killed. None for a watcher, which keeps running, and ends by itself.
-    interval_s: it runs so long after its last run, even if its inputs are the same.
-    inputs: what its result depends on, as a value with a stable `repr`. Each health check calls this, so it
-        has to be cheap, and must not touch the cluster file system.
-    retry_s: the least delay of a retry. With `retry_max_s`, it grows by that much with each failure.
-    is_essential: data or access rights depend on it. So it also runs if no agent starts, or /run is full.
-    """
-
-    name: str
-    timeout_s: float | None
-    interval_s: float | None = None
-    inputs: Callable[[ScriptEvent], object] = lambda _event: None
-    retry_s: float = 2.0
-    retry_max_s: float = 0.0
-    is_essential: bool = False
-
-
-@dataclass(frozen=True, slots=True)
-class Outcome:
-    """The result of a run. The node's status shows the conditions until the next run has ended.
-
-    conditions: None if this run could not check them. Those of the last run then stay.
-    """
-
-    conditions: Sequence[Condition] | None = ()
-    needs_retry: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,39 +54,39 @@ class JobRequest:
         return " ".join([self.name, *self.arguments])
 
 
-def follow(event: ScriptEvent, job: Job, *arguments: str) -> None:
-    """Have a job run if it is due, and add the conditions of its last run to this event. It never fails."""
-    with checks.tolerate_check_errors(event):
-        files = AgentFiles.of(event)
+def follow(node: Node, job: Job, *arguments: str) -> None:
+    """Have a job run if it is due, and add the conditions of its last run to this node. It never fails."""
+    with checks.tolerate_check_errors(node):
+        files = AgentFiles.of(node)
         if not files.has_daemon:
             return
-        request = _request(event, job, arguments)
-        event.conditions.extend(_last_conditions(files, request.key))
+        request = _request(node, job, arguments)
+        node.conditions.extend(_last_conditions(files, request.key))
         try:
-            digest = zlib.crc32(ascii(job.inputs(event)).encode())
+            digest = zlib.crc32(ascii(job.inputs(node)).encode())
         except ClientError:
             return  # The daemon is busy or recovers. The next health check asks again.
         _post(files, "offer", job, replace(request, inputs=str(digest)))
 
 
-def check_agent(event: ScriptEvent) -> None:
-    """Add a condition to this event if no agent has answered for long. One script of a node calls this."""
-    with checks.tolerate_check_errors(event):
-        files = AgentFiles.of(event)
+def check_agent(node: Node) -> None:
+    """Add a condition to this node if no agent has answered for long. One script of a node calls this."""
+    with checks.tolerate_check_errors(node):
+        files = AgentFiles.of(node)
         if files.has_daemon and files.unanswered_s > _AGENT_DOWN_AFTER_S:
-            event.conditions.append(codes.AGENT_DOWN())
+            node.conditions.append(codes.AGENT_DOWN())
 
 
-def trigger(event: ScriptEvent, job: Job, *arguments: str) -> None:
+def trigger(node: Node, job: Job, *arguments: str) -> None:
     """Have a job run now, or else after its present run. Raises CheckError."""
-    _post(AgentFiles.of(event), "trigger", job, _request(event, job, arguments))
+    _post(AgentFiles.of(node), "trigger", job, _request(node, job, arguments))
 
 
-def run_and_wait(event: ScriptEvent, job: Job, *, timeout_s: float) -> None:
+def run_and_wait(node: Node, job: Job, *, timeout_s: float) -> None:
     """Trigger a job, and wait for the end of a run that has begun since. Raises CheckError."""
     asked_s = time.monotonic()
-    trigger(event, job)
-    outcome_file = AgentFiles.of(event).outcome(job.name)
+    trigger(node, job)
+    outcome_file = AgentFiles.of(node).outcome(job.name)
     # Poll, because the agent that will run it may not have started yet.
     for _ in attempts(_POLL_INTERVAL_S, timeout_s):
         with suppress(FileNotFoundError, ValueError):
@@ -131,14 +100,14 @@ def run_and_wait(event: ScriptEvent, job: Job, *, timeout_s: float) -> None:
             raise CheckError(condition.text)
 
 
-def trigger_at_exit(event: ScriptEvent, job: Job, *arguments: str, process: str) -> None:
+def trigger_at_exit(node: Node, job: Job, *arguments: str, process: str) -> None:
     """Have a job run when a process exits. process: from `service_control.identify`. Raises CheckError."""
-    request = replace(_request(event, job, arguments), after_exit_of=process)
-    _post(AgentFiles.of(event), "exit", job, request)
+    request = replace(_request(node, job, arguments), after_exit_of=process)
+    _post(AgentFiles.of(node), "exit", job, request)
 
 
-def _request(event: ScriptEvent, job: Job, arguments: Sequence[str]) -> JobRequest:
-    return JobRequest(job.name, list(arguments), dict(event.environ), job.interval_s)
+def _request(node: Node, job: Job, arguments: Sequence[str]) -> JobRequest:
+    return JobRequest(job.name, list(arguments), dict(node.environ), job.interval_s)
 
 
 def _post(files: AgentFiles, kind: str, job: Job, request: JobRequest) -> None:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Runs node actions (`ctdbpy.runtime.actions`) on one node or on several at once."""
+"""Runs node actions on one node or on several at once."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from typing import Any, Final, ParamSpec, TypeVar
 
 from ctdbpy.client.connection import Connection
 from ctdbpy.errors import ClientError
-from ctdbpy.runtime.actions import Action
+from ctdbpy.runtime.declarations import Action
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.extensions import ACTION_FAILED, ACTION_TIMEOUT_S
 

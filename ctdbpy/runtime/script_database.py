@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final, Generic, Protocol, TypeVar
 
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.databases import attach, read_locked
@@ -21,7 +21,6 @@ from ctdbpy.client.quorum import profiles_of
 from ctdbpy.client.transactions import Transaction
 from ctdbpy.errors import CheckError
 from ctdbpy.runtime import typed_json
-from ctdbpy.servers.facts.published import NodeFacts
 from ctdbpy.wire.constants import DbFlag
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.profiles import PLANNED_CHANGES
@@ -31,7 +30,16 @@ DATABASE: Final = "ctdb.tdb"
 _TIMEOUT_S: Final = 10.0
 
 T = TypeVar("T")
-F = TypeVar("F", bound=NodeFacts)
+
+
+class OfNode(Protocol):
+    """An item that belongs to one node."""
+
+    @property
+    def pnn(self) -> int: ...
+
+
+F = TypeVar("F", bound=OfNode)
 
 
 class Record(Generic[T]):

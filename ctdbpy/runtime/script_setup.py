@@ -8,11 +8,9 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import Final
 
-from ctdbpy.client.connection import Connection
 from ctdbpy.errors import ServiceError
-from ctdbpy.runtime import commands, configured, event_scripts, service_control
-from ctdbpy.runtime.actions import action
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime import commands, event_scripts, service_control
+from ctdbpy.runtime.node import Node
 from ctdbpy.runtime.state import Lifetime, StateFile
 
 #: Units by their names on Debian, and on RHEL and SLES. systemd does not call an alias "enabled".
@@ -35,52 +33,50 @@ _SET_UP: Final = StateFile("{}.set-up", bool, Lifetime.LASTING)
 _STOPPED: Final = StateFile("stopped/{}", str)
 
 
-@action("script.enable", script="00.ctdb")
-def enable(event: ScriptEvent, *, script: str) -> bool:
+def enable(node: Node, *, script: str) -> bool:
     """Enable a script and start its service. Returns False if it was enabled already."""
     units_file = _units_file(script)
-    if event.is_enabled(script):
+    if node.is_enabled(script):
         return False
     with ExitStack() as undo:
-        undo.callback(_enable_units, event, units_file)
-        disable_units(event, script)
+        undo.callback(_enable_units, node, units_file)
+        disable_units(node, script)
         # The daemon skips a second `startup` if `monitor` passes, which may tolerate some failures.
-        if path := _STOPPED.of(script).read(event):
-            _run_event(event, path, "startup")
-            _STOPPED.of(script).delete(event)
-        event_scripts.enable(lambda: Connection(configured.daemon_socket(event)), script)
+        if path := _STOPPED.of(script).read(node):
+            _run_event(node, path, "startup")
+            _STOPPED.of(script).delete(node)
+        event_scripts.enable(lambda: node.connect(), script)
         undo.pop_all()
     return True
 
 
-@action("script.disable", script="00.ctdb")
-def disable(event: ScriptEvent, *, script: str) -> None:
+def disable(node: Node, *, script: str) -> None:
     """Undo `enable`: disable the script, stop its service, and let systemd start that at boot again."""
     units_file = _units_file(script)
-    if event.is_enabled(script):
+    if node.is_enabled(script):
         path = event_scripts.link(script).resolve()
         event_scripts.disable(script)
-        _STOPPED.of(script).write(event, str(path))
-        _run_event(event, str(path), "shutdown")
-    _enable_units(event, units_file)
+        _STOPPED.of(script).write(node, str(path))
+        _run_event(node, str(path), "shutdown")
+    _enable_units(node, units_file)
 
 
-def disable_units(event: ScriptEvent, script: str) -> None:
+def disable_units(node: Node, script: str) -> None:
     """Keep systemd from starting a script's service at boot. Raises ServiceError."""
-    units = _UNITS.get(script, ()) if service_control.is_systemd(event) else ()
+    units = _UNITS.get(script, ()) if service_control.is_systemd(node) else ()
     if enabled := [unit for unit in units if _systemctl("is-enabled", unit, check=False) == "enabled"]:
-        _units_file(script).write(event, enabled)
+        _units_file(script).write(node, enabled)
         _change_links("disable", enabled)
     for unit in enabled:
-        if unit in _NMBD and not event.is_enabled("48.netbios"):
+        if unit in _NMBD and not node.is_enabled("48.netbios"):
             _systemctl("stop", unit)  # Each node would claim the cluster's name for its own address.
         if unit in _TGTD and not _has_targets():
             _systemctl("stop", unit)  # It serves nothing, but has port 3260 of every address.
 
 
-def restore_units(event: ScriptEvent, script: str) -> None:
+def restore_units(node: Node, script: str) -> None:
     """Undo `disable_units` for the next boot. Raises ServiceError."""
-    _enable_units(event, _units_file(script))
+    _enable_units(node, _units_file(script))
 
 
 def enable_units(units: list[str]) -> None:
@@ -88,30 +84,30 @@ def enable_units(units: list[str]) -> None:
     _change_links("enable", units)
 
 
-def disable_all_units(event: ScriptEvent) -> None:
+def disable_all_units(node: Node) -> None:
     """`disable_units` for a host that has got its enabled scripts as files."""
-    for script in filter(event.is_enabled, _UNITS):
-        disable_units(event, script)
+    for script in filter(node.is_enabled, _UNITS):
+        disable_units(node, script)
 
 
 def _has_targets() -> bool:
     return "Target" in commands.run(_SHOW_TARGETS, timeout_s=_TIMEOUT_S, check=False).output
 
 
-def is_set_up(event: ScriptEvent, script: str) -> bool:
+def is_set_up(node: Node, script: str) -> bool:
     """Whether this node has ever served the cluster's shares or exports with a script. Older releases ask."""
-    return _SET_UP.of(script).exists(event)
+    return _SET_UP.of(script).exists(node)
 
 
-def mark_set_up(event: ScriptEvent, script: str) -> None:
+def mark_set_up(node: Node, script: str) -> None:
     """If a script is enabled, record that for `is_set_up`. Raises CheckError."""
-    if event.is_enabled(script) and not is_set_up(event, script):
-        _SET_UP.of(script).write(event, True)
+    if node.is_enabled(script) and not is_set_up(node, script):
+        _SET_UP.of(script).write(node, True)
 
 
-def _run_event(event: ScriptEvent, path: str, name: str) -> None:
+def _run_event(node: Node, path: str, name: str) -> None:
     """Run a disabled script. It finds its options by $0, so that is the path that it has when enabled."""
-    enabled_path = event.base / "events" / "legacy" / Path(path).name
+    enabled_path = node.base / "events" / "legacy" / Path(path).name
     argv = ["sh", "-c", f". {shlex.quote(path)}", str(enabled_path), name]
     commands.run(argv, timeout_s=_TIMEOUT_S, title=f"{enabled_path.stem} {name}")
 
@@ -122,10 +118,10 @@ def _units_file(script: str) -> StateFile[list[str]]:
     return _DISABLED_UNITS.of(script)
 
 
-def _enable_units(event: ScriptEvent, units_file: StateFile[list[str]]) -> None:
-    if units := units_file.read(event):
+def _enable_units(node: Node, units_file: StateFile[list[str]]) -> None:
+    if units := units_file.read(node):
         _change_links("enable", units)
-        units_file.delete(event)
+        units_file.delete(node)
 
 
 def _change_links(verb: str, units: list[str]) -> None:

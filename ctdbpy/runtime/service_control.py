@@ -19,7 +19,7 @@ from typing import Final
 
 from ctdbpy.errors import ServiceError
 from ctdbpy.runtime import addresses, commands, state
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
 from ctdbpy.waiting import attempts
 
 #: This directory exists only if systemd is the init process.
@@ -58,36 +58,36 @@ class Daemon:
     listens: bool = False
 
 
-def start(event: ScriptEvent, daemon: Daemon) -> None:
+def start(node: Node, daemon: Daemon) -> None:
     """Start the daemon. Under systemd this does nothing if it runs already. Raises ServiceError."""
-    if is_systemd(event):
+    if is_systemd(node):
         _systemctl("start", daemon)
     else:
-        with _start_lock(event, daemon):
+        with _start_lock(node, daemon):
             _start(daemon)
-    state.mark(supervision_file(event, daemon))
+    state.mark(supervision_file(node, daemon))
 
 
-def stop(event: ScriptEvent, daemon: Daemon) -> None:
+def stop(node: Node, daemon: Daemon) -> None:
     """Stop the daemon and all its processes, by SIGKILL if needed.
 
     Does nothing if none runs. Raises ServiceError.
     """
-    _end_supervision(event, daemon)
-    if is_systemd(event):
+    _end_supervision(node, daemon)
+    if is_systemd(node):
         _stop_unit(daemon)
         return
     # Does not wait for `_start_lock`: a start that hangs must not delay the stop.
     _stop(daemon)
 
 
-def kill(event: ScriptEvent, daemon: Daemon) -> None:
+def kill(node: Node, daemon: Daemon) -> None:
     """Send SIGKILL to all processes of the daemon. Raises ServiceError.
 
     A process that hangs in the kernel is no failure: it runs no more code, and ends with its mount.
     """
-    _end_supervision(event, daemon)
-    if is_systemd(event):
+    _end_supervision(node, daemon)
+    if is_systemd(node):
         argv = ["systemctl", "kill", "--signal=KILL", unit_of(daemon)]
         commands.run(argv, timeout_s=_STOP_TIMEOUT_S, check=False)
         # Otherwise `Restart=` could start it again.
@@ -100,17 +100,17 @@ def kill(event: ScriptEvent, daemon: Daemon) -> None:
         killed.update(found)
 
 
-def restart(event: ScriptEvent, daemon: Daemon) -> None:
+def restart(node: Node, daemon: Daemon) -> None:
     """Stop the daemon if it runs, and start it. Raises ServiceError."""
-    _end_supervision(event, daemon)
-    if is_systemd(event):
+    _end_supervision(node, daemon)
+    if is_systemd(node):
         _stop_unit(daemon)
         _systemctl("start", daemon)
     else:
-        with _start_lock(event, daemon):
+        with _start_lock(node, daemon):
             _stop(daemon)
             _start(daemon)
-    state.mark(supervision_file(event, daemon))
+    state.mark(supervision_file(node, daemon))
 
 
 def crash(daemon: Daemon) -> None:
@@ -123,9 +123,9 @@ def crash(daemon: Daemon) -> None:
         )
 
 
-def reload(event: ScriptEvent, daemon: Daemon) -> None:
+def reload(node: Node, daemon: Daemon) -> None:
     """Make the daemon read its configuration again. Raises ServiceError, even if it does not run."""
-    if is_systemd(event):
+    if is_systemd(node):
         _systemctl("reload", daemon)
         return
     pid = main_process(daemon)
@@ -134,9 +134,9 @@ def reload(event: ScriptEvent, daemon: Daemon) -> None:
     os.kill(pid, signal.SIGHUP)
 
 
-def is_running(event: ScriptEvent, daemon: Daemon) -> bool:
+def is_running(node: Node, daemon: Daemon) -> bool:
     """Whether the daemon runs, according to systemd or to its processes. It may hang nevertheless."""
-    if is_systemd(event):
+    if is_systemd(node):
         result = commands.run(
             ["systemctl", "is-active", "--quiet", unit_of(daemon)], timeout_s=_COMMAND_TIMEOUT_S, check=False
         )
@@ -178,27 +178,25 @@ def main_process(daemon: Daemon) -> int | None:
     return next((pid for pid in running if _parent(pid) not in running), None)
 
 
-def reported_pid(event: ScriptEvent, daemon: Daemon) -> int | None:
+def reported_pid(node: Node, daemon: Daemon) -> int | None:
     """The main process according to systemd or the pid file, None if that has exited. Raises ServiceError.
 
     Unlike `main_process`, this is never a child that has outlived its parent.
     """
-    pid = int(_unit_properties(daemon).get("MainPID", 0)) if is_systemd(event) else _read_pid_file(daemon)
+    pid = int(_unit_properties(daemon).get("MainPID", 0)) if is_systemd(node) else _read_pid_file(daemon)
     with suppress(OSError):
         if _has_name(str(pid), daemon.process):
             return pid
     return None
 
 
-def has_crashed(event: ScriptEvent, daemon: Daemon) -> bool:
+def has_crashed(node: Node, daemon: Daemon) -> bool:
     """Whether the main process has exited although it was not asked to. Raises ServiceError."""
-    if not is_systemd(event):
+    if not is_systemd(node):
         # A daemon that exits cleanly deletes its pid file.
-        return _read_pid_file(daemon) != 0 and reported_pid(event, daemon) is None
+        return _read_pid_file(daemon) != 0 and reported_pid(node, daemon) is None
     for _ in attempts(_POLL_INTERVAL_S, _REAP_TIMEOUT_S):
-        if (unit := _unit_properties(daemon)).get("MainPID") == "0" or reported_pid(
-            event, daemon
-        ) is not None:
+        if (unit := _unit_properties(daemon)).get("MainPID") == "0" or reported_pid(node, daemon) is not None:
             break
     if unit.get("MainPID") != "0":
         return False
@@ -233,47 +231,47 @@ def has_unit(daemon: Daemon) -> bool:
     return _is_installed(unit_of(daemon))
 
 
-def starts_at_boot(event: ScriptEvent, daemon: Daemon) -> bool:
+def starts_at_boot(node: Node, daemon: Daemon) -> bool:
     """Whether systemd runs, and the daemon's unit is enabled. Raises ServiceError."""
-    if not is_systemd(event):
+    if not is_systemd(node):
         return False
     argv = ["systemctl", "is-enabled", unit_of(daemon)]
     return commands.run(argv, timeout_s=_COMMAND_TIMEOUT_S, check=False).output.strip() == "enabled"
 
 
-def reset_start_limit(event: ScriptEvent, daemon: Daemon) -> None:
+def reset_start_limit(node: Node, daemon: Daemon) -> None:
     """Let systemd start a unit whose last starts have failed. Raises ServiceError."""
-    if is_systemd(event):
+    if is_systemd(node):
         commands.run(
             ["systemctl", "reset-failed", unit_of(daemon)], timeout_s=_COMMAND_TIMEOUT_S, check=False
         )
 
 
-def supervision_file(event: ScriptEvent, daemon: Daemon) -> Path:
+def supervision_file(node: Node, daemon: Daemon) -> Path:
     """The state file of supervisor.py for a daemon. Without it the daemon is not restarted.
 
     It is empty from a start until the first check.
     """
-    return event.state / "supervised" / daemon.process
+    return node.state / "supervised" / daemon.process
 
 
-def is_systemd(event: ScriptEvent) -> bool:
+def is_systemd(node: Node) -> bool:
     """Whether systemd manages daemons here. Raises ServiceError if the option has an invalid value."""
-    manager = event.option("CTDB_SERVICE_MANAGER")
+    manager = node.option("CTDB_SERVICE_MANAGER")
     if manager not in ("", "systemd", "commands"):
-        raise event.option_error("CTDB_SERVICE_MANAGER", "it must be 'systemd' or 'commands'")
+        raise node.option_error("CTDB_SERVICE_MANAGER", "it must be 'systemd' or 'commands'")
     return manager == "systemd" or (not manager and _SYSTEMD.is_dir())
 
 
 @contextmanager
-def _start_lock(event: ScriptEvent, daemon: Daemon) -> Iterator[None]:
+def _start_lock(node: Node, daemon: Daemon) -> Iterator[None]:
     """Allow one start of a daemon at a time.
 
     An event that timed out may still run when the next one begins. Without this lock it could stop the daemon
     that the newer event has started, and then be killed before it starts the daemon again.
     """
     # In the directory that survives a restart of our daemon: the older event may belong to an earlier one.
-    with (event.state_dir("lasting") / f"{daemon.process}.start").open("a") as file:
+    with (node.state_dir("lasting") / f"{daemon.process}.start").open("a") as file:
         # Poll, because waiting for the lock itself has no timeout.
         for _ in attempts(_POLL_INTERVAL_S, _START_LOCK_TIMEOUT_S):
             with suppress(BlockingIOError):
@@ -286,10 +284,10 @@ def _start_lock(event: ScriptEvent, daemon: Daemon) -> Iterator[None]:
         yield
 
 
-def _end_supervision(event: ScriptEvent, daemon: Daemon) -> None:
+def _end_supervision(node: Node, daemon: Daemon) -> None:
     """Keep the supervisor from mistaking our own SIGKILL for a crash."""
     with suppress(OSError):
-        supervision_file(event, daemon).unlink()
+        supervision_file(node, daemon).unlink()
 
 
 def _start(daemon: Daemon) -> None:

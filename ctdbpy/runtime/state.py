@@ -3,7 +3,7 @@
 
     _RESTARTS = StateFile("supervised/{}.restarts", list[float])
 
-    times_s = _RESTARTS.of("smbd").read(event) or []
+    times_s = _RESTARTS.of("smbd").read(node) or []
 
 A package upgrade replaces the scripts under a running daemon, and so does the way back. So another release
 may have written a file: add fields with defaults, and give a new meaning a new name.
@@ -22,10 +22,12 @@ from typing import Any, Final, Generic, Self, TypeVar
 from ctdbpy.errors import CheckError
 from ctdbpy.host.files.atomic import rename_durably
 from ctdbpy.runtime import typed_json
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
 
 #: 00.ctdb keeps this directory when the daemon starts, and deletes all other state.
 PERSISTENT_DIR: Final = "lasting"
+#: 00.ctdb deletes this directory after each recovery.
+_RECOVERY_DIR: Final = "until-recovery"
 
 
 T = TypeVar("T")
@@ -34,6 +36,8 @@ T = TypeVar("T")
 class Lifetime(Enum):
     """How long a file is kept."""
 
+    #: Until the next recovery, before which the node may have missed changes.
+    RECOVERY = auto()
     #: Until the daemon starts again.
     DAEMON = auto()
     #: Also over a restart and a power failure. All later releases have to read the format.
@@ -53,19 +57,21 @@ class _Declaration:
         single._name = self._name.format(subject)
         return single
 
-    def path(self, event: ScriptEvent) -> Path:
+    def path(self, node: Node) -> Path:
         """Where the file lies on this node."""
         if self._lifetime is Lifetime.LASTING:
-            return event.state / PERSISTENT_DIR / self._name
-        return event.state / self._name
+            return node.state / PERSISTENT_DIR / self._name
+        if self._lifetime is Lifetime.RECOVERY:
+            return node.state / _RECOVERY_DIR / self._name
+        return node.state / self._name
 
-    def exists(self, event: ScriptEvent) -> bool:
+    def exists(self, node: Node) -> bool:
         """Whether the file is there, whatever it contains."""
-        return self.path(event).exists()
+        return self.path(node).exists()
 
-    def delete(self, event: ScriptEvent) -> None:
+    def delete(self, node: Node) -> None:
         """Delete the file, if it exists. Raises OSError."""
-        delete(self.path(event))
+        delete(self.path(node))
 
 
 class StateFile(_Declaration, Generic[T]):
@@ -75,35 +81,35 @@ class StateFile(_Declaration, Generic[T]):
         super().__init__(name, lifetime)
         self._decode = typed_json.decoder(kind)
 
-    def read(self, event: ScriptEvent) -> T | None:
+    def read(self, node: Node) -> T | None:
         """The value. None if the file is missing, damaged, or has a value of another type."""
-        return self.read_at(self.path(event))
+        return self.read_at(self.path(node))
 
     def read_at(self, path: Path) -> T | None:
-        """Like `read`, for a program that has no event, and finds the file itself."""
+        """Like `read`, for a program that has no `Node`, and finds the file itself."""
         try:
             return self._decode(read(path))
         except ValueError:
             return None
 
-    def write(self, event: ScriptEvent, value: T) -> None:
+    def write(self, node: Node, value: T) -> None:
         """Store a value, unless the file has it already. Raises CheckError."""
         data = typed_json.encode(value)
-        if data != read(self.path(event)):
-            write(self.path(event), data)
+        if data != read(self.path(node)):
+            write(self.path(node), data)
 
-    def try_write(self, event: ScriptEvent, value: T) -> None:
+    def try_write(self, node: Node, value: T) -> None:
         """Like `write`, for a check that has to go on when the node's own disk is full."""
         with suppress(CheckError):
-            self.write(event, value)
+            self.write(node, value)
 
 
 class Marker(_Declaration):
     """A file whose existence is all that it says. Unlike a value, it can be stored on a full disk."""
 
-    def set(self, event: ScriptEvent) -> None:
+    def set(self, node: Node) -> None:
         """Create the file, unless it exists. A failure is ignored."""
-        mark(self.path(event))
+        mark(self.path(node))
 
 
 def read(path: Path) -> Any:
@@ -155,6 +161,6 @@ def delete(path: Path) -> None:
     path.unlink(missing_ok=True)
 
 
-def persistent_path(event: ScriptEvent, name: str) -> Path:
+def persistent_path(node: Node, name: str) -> Path:
     """The path of a file that survives a restart of the daemon."""
-    return event.state / PERSISTENT_DIR / name
+    return node.state / PERSISTENT_DIR / name

@@ -19,11 +19,11 @@ from typing import TYPE_CHECKING, Final
 
 from ctdbpy.conditions import codes
 from ctdbpy.errors import CheckError, ClientError, ServiceError
-from ctdbpy.runtime import addresses, checks, commands, configured, jobs, service_control
-from ctdbpy.runtime.event import ScriptEvent
-from ctdbpy.runtime.jobs import Job
+from ctdbpy.runtime import addresses, checks, commands, jobs, service_control
+from ctdbpy.runtime.node import Node
 from ctdbpy.runtime.service_control import Daemon, identify, open_pidfd
 from ctdbpy.runtime.state import StateFile
+from ctdbpy.runtime.subject import RESTART_SERVER
 from ctdbpy.waiting import attempts, readable
 
 if TYPE_CHECKING:
@@ -33,8 +33,6 @@ log = logging.getLogger(__name__)
 
 #: The event for the exit of a service's main process. No daemon sends it.
 EXIT_EVENT: Final = "service-ended"
-#: Its argument is the script.
-JOB: Final = Job(EXIT_EVENT, timeout_s=300)
 _RESTARTS_OPTION: Final = "CTDB_SERVICE_RESTARTS"
 _DEFAULT_RESTARTS: Final = 3
 #: A restart counts towards the limit for this long.
@@ -77,18 +75,18 @@ _SUPERVISION: Final = StateFile("supervised/{}", _Supervision)
 _RESTARTS: Final = StateFile("supervised/{}.restarts", list[float])
 
 
-def monitor(event: ScriptEvent, service: SupervisedService, check: Callable[[], None]) -> None:
+def monitor(node: Node, service: SupervisedService, check: Callable[[], None]) -> None:
     """Run a health check, after a restart if the service has crashed. Raises ServiceError."""
-    failure = _supervise(event, service)
-    restarts = _recent_restarts(event, service)
+    failure = _supervise(node, service)
+    restarts = _recent_restarts(node, service)
     check_error = _error_of(check)
     if not failure:
         # The service may have crashed during the check, or the check may have started it.
-        failure = _supervise(event, service)
-        if check_error and set(_recent_restarts(event, service)) - set(restarts):
+        failure = _supervise(node, service)
+        if check_error and set(_recent_restarts(node, service)) - set(restarts):
             check_error = _error_of(check)
-    if count := len(_recent_restarts(event, service)):
-        event.conditions.append(
+    if count := len(_recent_restarts(node, service)):
+        node.conditions.append(
             codes.SERVER_CRASHED(server=service.daemon.process, minutes=_WINDOW_S // 60, count=count)
         )
     if failure:
@@ -97,31 +95,30 @@ def monitor(event: ScriptEvent, service: SupervisedService, check: Callable[[], 
         raise check_error
 
 
-def run_exit_event(event: ScriptEvent) -> None:
+def run_exit_event(node: Node, script: str) -> None:
     """The job. It goes through the script, which loads the present options. Raises ServiceError."""
-    (script,) = event.arguments
-    if event.is_enabled(script):
-        path = event.base / "events" / "legacy" / f"{script}.script"
+    if node.is_enabled(script):
+        path = node.base / "events" / "legacy" / f"{script}.script"
         # The next `monitor` reports a failure.
         commands.run([str(path), EXIT_EVENT], timeout_s=None, check=False)
 
 
-def handle_exit(event: ScriptEvent, service: SupervisedService) -> None:
+def handle_exit(node: Node, service: SupervisedService) -> None:
     """Handle EXIT_EVENT. Raises ClientError.
 
     A service that was stopped on purpose gets no early check: an administrator or a package's upgrade may be
     about to start it again, and the check would move its addresses.
     """
-    restarts = _recent_restarts(event, service)
-    if _supervise(event, service) or set(_recent_restarts(event, service)) - set(restarts):
-        request_check(event)
+    restarts = _recent_restarts(node, service)
+    if _supervise(node, service) or set(_recent_restarts(node, service)) - set(restarts):
+        request_check(node)
 
 
-def request_check(event: ScriptEvent) -> None:
+def request_check(node: Node) -> None:
     """Have the daemon run a `monitor` event now, without waiting for it. Raises ClientError."""
     from ctdbpy.wire.controls import Control
 
-    with _connect(event) as daemon:
+    with _connect(node) as daemon:
         daemon.tell(Control.CHECK_HEALTH)
 
 
@@ -138,101 +135,101 @@ def _error_of(check: Callable[[], object]) -> ServiceError | None:
 # -- restarting --------------------------------------------------------------------------------
 
 
-def _supervise(event: ScriptEvent, service: SupervisedService) -> str:
+def _supervise(node: Node, service: SupervisedService) -> str:
     """Ensure that the service runs and is watched. Returns why it does not run after a crash, or ""."""
-    path = service_control.supervision_file(event, service.daemon)
+    path = service_control.supervision_file(node, service.daemon)
     failure = ""
-    with checks.tolerate_check_errors(event):
-        if not configured.daemon_socket(event).exists():
+    with checks.tolerate_check_errors(node):
+        if not node.daemon_socket.exists():
             return ""
         path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         with checks.locked(Path(f"{path}.lock")):
             try:
-                failure = _reconcile(event, service)
+                failure = _reconcile(node, service)
             except (ClientError, ServiceError) as error:
                 raise CheckError(f"cannot supervise {service.daemon.process}: {error}") from None
     return failure
 
 
-def _reconcile(event: ScriptEvent, service: SupervisedService) -> str:
+def _reconcile(node: Node, service: SupervisedService) -> str:
     file = _SUPERVISION.of(service.daemon.process)
-    record = file.read(event)
+    record = file.read(node)
     if record is not None and _is_alive(record.process):
-        jobs.trigger_at_exit(event, JOB, service.script, process=record.process)
+        jobs.trigger_at_exit(node, RESTART_SERVER, service.script, process=record.process)
         return ""
-    if record is None and file.exists(event) and not service_control.processes(service.daemon):
+    if record is None and file.exists(node) and not service_control.processes(service.daemon):
         # It was started, and has ended before a check has seen it.
         record = _Supervision("")
-    pid = service_control.reported_pid(event, service.daemon)
+    pid = service_control.reported_pid(node, service.daemon)
     if record is not None and pid is not None:
-        _error_of(lambda: wait_ready(event, service))
-    elif record is not None and _needs_restart(event, service, record):
-        record = _restart(event, service, record)
-        file.write(event, record)
-        pid = service_control.reported_pid(event, service.daemon)
+        _error_of(lambda: wait_ready(node, service))
+    elif record is not None and _needs_restart(node, service, record):
+        record = _restart(node, service, record)
+        file.write(node, record)
+        pid = service_control.reported_pid(node, service.daemon)
     if pid is None:
         return record.failure if record else ""
     record = _Supervision(identify(pid))
-    file.write(event, record)
-    jobs.trigger_at_exit(event, JOB, service.script, process=record.process)
+    file.write(node, record)
+    jobs.trigger_at_exit(node, RESTART_SERVER, service.script, process=record.process)
     return ""
 
 
-def _needs_restart(event: ScriptEvent, service: SupervisedService, record: _Supervision) -> bool:
-    if record.is_abandoned and not _has_restart_left(event, service):
+def _needs_restart(node: Node, service: SupervisedService, record: _Supervision) -> bool:
+    if record.is_abandoned and not _has_restart_left(node, service):
         return False
     if record.failure:
         # Do not repeat a start that hangs: the failover would wait for it again.
-        return not service_control.processes(service.daemon) and _is_active(event)
-    return service_control.has_crashed(event, service.daemon) and _is_active(event)
+        return not service_control.processes(service.daemon) and _is_active(node)
+    return service_control.has_crashed(node, service.daemon) and _is_active(node)
 
 
-def _restart(event: ScriptEvent, service: SupervisedService, record: _Supervision) -> _Supervision:
+def _restart(node: Node, service: SupervisedService, record: _Supervision) -> _Supervision:
     """Start the service if it has restarts left. Returns the state to store in case the restart fails."""
-    name, restarts = service.daemon.process, _recent_restarts(event, service)
-    if not _has_restart_left(event, service):
-        limit = event.option_int(_RESTARTS_OPTION, _DEFAULT_RESTARTS)
+    name, restarts = service.daemon.process, _recent_restarts(node, service)
+    if not _has_restart_left(node, service):
+        limit = node.option_int(_RESTARTS_OPTION, _DEFAULT_RESTARTS)
         advice = "fix the cause, and start it" + (f", or wait {_WINDOW_S // 60} minutes" if limit else "")
         reason = record.failure or f"{name} has crashed"
         failure = f"{reason}; no restart is left ({_RESTARTS_OPTION}={limit}): {advice}"
         return replace(record, failure=failure, is_abandoned=True)
     log.warning("%s has crashed, and is restarted", name)
     # Count first, because a `monitor` event can be cancelled at any time.
-    _RESTARTS.of(name).write(event, [*restarts, time.monotonic()])
+    _RESTARTS.of(name).write(node, [*restarts, time.monotonic()])
     reason = "it has exited again"
     try:
         service.start()
-        wait_ready(event, service)
+        wait_ready(node, service)
     except ServiceError as error:
         reason = str(error)
-    if _is_shut_down(event):
+    if _is_shut_down(node):
         # The event `shutdown` does not wait for this start, and may have found nothing to stop.
-        service_control.stop(event, service.daemon)
+        service_control.stop(node, service.daemon)
     return replace(
         record, failure=f"{name} has crashed, and its restart failed: {reason}", is_abandoned=False
     )
 
 
-def wait_ready(event: ScriptEvent, service: SupervisedService) -> None:
+def wait_ready(node: Node, service: SupervisedService) -> None:
     """Wait until a new process serves. Raises ServiceError if it exits, or on timeout."""
     daemon = service.daemon
     # Poll, because only systemd is told when a service is ready, and not by every service.
     for _ in attempts(_READY_INTERVAL_S, _READY_TIMEOUT_S):
         if not service_control.processes(daemon):
             raise ServiceError("it exited at once; its own log says why")
-        pid = service_control.reported_pid(event, daemon)
+        pid = service_control.reported_pid(node, daemon)
         if pid and (not daemon.listens or addresses.is_listener(pid)) and not _error_of(service.check_ready):
             return
     raise ServiceError(f"it does not serve after {_READY_TIMEOUT_S:g} s")
 
 
-def _has_restart_left(event: ScriptEvent, service: SupervisedService) -> bool:
-    return len(_recent_restarts(event, service)) < event.option_int(_RESTARTS_OPTION, _DEFAULT_RESTARTS)
+def _has_restart_left(node: Node, service: SupervisedService) -> bool:
+    return len(_recent_restarts(node, service)) < node.option_int(_RESTARTS_OPTION, _DEFAULT_RESTARTS)
 
 
-def _recent_restarts(event: ScriptEvent, service: SupervisedService) -> list[float]:
+def _recent_restarts(node: Node, service: SupervisedService) -> list[float]:
     """The times of the restarts that still count."""
-    times_s = _RESTARTS.of(service.daemon.process).read(event) or ()
+    times_s = _RESTARTS.of(service.daemon.process).read(node) or ()
     return [each for each in times_s if 0 <= time.monotonic() - each < _WINDOW_S]
 
 
@@ -250,29 +247,28 @@ def _is_alive(process: str) -> bool:
 # -- the daemon: its client is imported late, because an ordinary `monitor` event does not need it ------
 
 
-def _connect(event: ScriptEvent) -> Connection:
-    from ctdbpy.client.connection import Connection
+def _connect(node: Node) -> Connection:
 
-    return Connection(configured.daemon_socket(event), timeout_s=_DAEMON_TIMEOUT_S)
+    return node.connect(timeout_s=_DAEMON_TIMEOUT_S)
 
 
-def _is_active(event: ScriptEvent) -> bool:
+def _is_active(node: Node) -> bool:
     """Whether the node runs, and is neither stopped nor banned. Otherwise Samba would refuse to start."""
     from ctdbpy.wire.constants import NodeFlag, RunState
     from ctdbpy.wire.controls import Control
 
-    with _connect(event) as daemon:
-        own = next(node for node in daemon.ask(Control.GET_NODEMAP).nodes if node.pnn == daemon.pnn)
+    with _connect(node) as daemon:
+        own = next(each for each in daemon.ask(Control.GET_NODEMAP).nodes if each.pnn == daemon.pnn)
         return daemon.ask(Control.GET_RUNSTATE) == RunState.RUNNING and not own.flags & NodeFlag.INACTIVE
 
 
-def _is_shut_down(event: ScriptEvent) -> bool:
+def _is_shut_down(node: Node) -> bool:
     from ctdbpy.client.connection import NoDaemon
     from ctdbpy.wire.constants import RunState
     from ctdbpy.wire.controls import Control
 
     try:
-        with _connect(event) as daemon:
+        with _connect(node) as daemon:
             return bool(daemon.ask(Control.GET_RUNSTATE) == RunState.SHUTDOWN)
     except NoDaemon:
         return True

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
 from ctdbpy.runtime.state import Lifetime, StateFile
 
 NAME: Final = "needs.json"
@@ -27,6 +27,6 @@ class StoredNeeds:
 FILE: Final = StateFile(NAME, StoredNeeds, Lifetime.LASTING)
 
 
-def read(event: ScriptEvent) -> StoredNeeds:
+def read(node: Node) -> StoredNeeds:
     """The needs as of the reconciler's last run; none before its first one."""
-    return FILE.read(event) or StoredNeeds()
+    return FILE.read(node) or StoredNeeds()

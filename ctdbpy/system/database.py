@@ -20,10 +20,10 @@ from typing import Final
 
 from ctdbpy.errors import ProgramTimeout, ServiceError, StoreError
 from ctdbpy.host.files.atomic import replace_file
-from ctdbpy.maintenance import own_record
 from ctdbpy.programs import run_forked
 from ctdbpy.runtime import configured, state
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.event import Event
+from ctdbpy.runtime.node import PERSISTENT_DATABASES, Node
 from ctdbpy.store import tdb, volatile_copies
 
 #: Timeout for all files together. The event has 30 s, and if it fails the daemon exits.
@@ -32,19 +32,18 @@ _CRASHED: Final = "checking it ended with status"
 _FILE: Final = re.compile(r".+\.tdb\.\d+")
 
 
-def run(event: ScriptEvent) -> None:
+def run(node: Node, event: Event) -> None:
     """Handle an event. Raises ServiceError."""
     if event.name == "init":
-        clear_state(event)
-        check_files(event)
-        own_record.note_start(event)
-        # Lets shell scripts see whether a database exists, without starting a program.
-        (event.state / "persistent-databases").symlink_to(configured.paths(event).persistent)
+        clear_state(node)
+        check_files(node)
+        # Lets a health check see whether a database exists, without reading the configuration.
+        (node.state / PERSISTENT_DATABASES).symlink_to(configured.paths(node).persistent)
 
 
-def clear_state(event: ScriptEvent) -> None:
+def clear_state(node: Node) -> None:
     """Delete the state that scripts kept under the last daemon, except `lasting`. Raises ServiceError."""
-    directory = event.state
+    directory = node.state
     # Everything in this directory is deleted below, so an invalid value must not point to other files.
     if not directory.is_absolute() or len(directory.parts) < 4:
         raise ServiceError(
@@ -64,30 +63,30 @@ def clear_state(event: ScriptEvent) -> None:
         raise ServiceError(f"cannot empty '{directory}': {error.strerror}") from None
 
 
-def check_files(event: ScriptEvent) -> None:
+def check_files(node: Node) -> None:
     """Check the database files. Raises ServiceError if a corrupt one cannot be moved."""
-    max_copies = event.option_int("CTDB_MAX_CORRUPT_DB_BACKUPS", 10)
-    paths = configured.paths(event)
+    max_copies = node.option_int("CTDB_MAX_CORRUPT_DB_BACKUPS", 10)
+    paths = configured.paths(node)
     deadline_s = time.monotonic() + CHECK_TIMEOUT_S
     for path in _files(paths.persistent):
         if path.with_name(f".{path.name}.journal").exists():
             continue  # The daemon rebuilds it (`store.journal`).
-        reason = _find_corruption(event, path, deadline_s, is_persistent=True)
+        reason = _find_corruption(node, path, deadline_s, is_persistent=True)
         if reason.startswith(_CRASHED):
             _replace_with_note(path)
         if reason:
-            event.warnings.append(
+            node.warnings.append(
                 f"WARNING: persistent database '{path}' is corrupt ({reason}); "
                 "it is put aside, and its records are fetched from the other nodes"
             )
     for path in _files(paths.volatile):
-        reason = _find_corruption(event, path, deadline_s, is_persistent=False)
+        reason = _find_corruption(node, path, deadline_s, is_persistent=False)
         if reason:
             aside = _move_aside(path, max_copies)
-            event.warnings.append(
+            node.warnings.append(
                 f"WARNING: volatile database '{path}' is corrupt ({reason}); it was renamed to '{aside.name}'"
             )
-    event.warnings.extend(f"WARNING: {line}" for line in volatile_copies.free_space(paths.volatile))
+    node.warnings.extend(f"WARNING: {line}" for line in volatile_copies.free_space(paths.volatile))
 
 
 def _files(directory: Path) -> list[Path]:
@@ -95,7 +94,7 @@ def _files(directory: Path) -> list[Path]:
     return sorted(path for path in directory.glob("*") if _FILE.fullmatch(path.name) and path.is_file())
 
 
-def _find_corruption(event: ScriptEvent, path: Path, deadline_s: float, *, is_persistent: bool) -> str:
+def _find_corruption(node: Node, path: Path, deadline_s: float, *, is_persistent: bool) -> str:
     """What is wrong with a file; "" if nothing is, or if there was no time for the check.
 
     A child process does the check, because libtdb may crash on a corrupt file or wait for a lock.
@@ -104,7 +103,7 @@ def _find_corruption(event: ScriptEvent, path: Path, deadline_s: float, *, is_pe
     try:
         result = run_forked(check, timeout_s=deadline_s - time.monotonic(), title=f"the check of {path}")
     except ProgramTimeout:
-        event.warnings.append(
+        node.warnings.append(
             f"WARNING: '{path}' is not checked: there was no time left, or another process has it locked"
         )
         return ""

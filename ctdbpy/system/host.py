@@ -9,8 +9,7 @@ from typing import Final, TypedDict
 from ctdbpy.config.parsing.files import read_text
 from ctdbpy.config.paths import Paths
 from ctdbpy.runtime import commands, service_control
-from ctdbpy.runtime.actions import action
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
 from ctdbpy.servers.network.iproute import query_ip
 
 #: The units that run on each node.
@@ -33,8 +32,7 @@ def host_names() -> list[str]:
     ]
 
 
-@action("host.names", script="00.ctdb", needs_trust=False)
-def names_and_addresses(_event: ScriptEvent) -> list[str]:
+def names_and_addresses(_node: Node) -> list[str]:
     """Where a browser may ask for this host, without `localhost`, loopback and link-local addresses."""
     links = query_ip("address", "show")
     return [
@@ -43,8 +41,7 @@ def names_and_addresses(_event: ScriptEvent) -> list[str]:
     ]
 
 
-@action("host.interfaces", script="00.ctdb", needs_trust=False)
-def interfaces(_event: ScriptEvent) -> dict[str, list[str]]:
+def interfaces(_node: Node) -> dict[str, list[str]]:
     """By interface, its addresses with their prefix lengths."""
     return {
         link["ifname"]: [f"{each['local']}/{each['prefixlen']}" for each in link["addr_info"]]
@@ -52,18 +49,16 @@ def interfaces(_event: ScriptEvent) -> dict[str, list[str]]:
     }
 
 
-@action("host.cluster-file", script="00.ctdb")
-def read_cluster_file(event: ScriptEvent) -> StoredFile:
+def read_cluster_file(node: Node) -> StoredFile:
     """This node's cluster.yaml."""
-    path = Paths.from_environment(event.environ).cluster
+    path = Paths.from_environment(node.environ).cluster
     return StoredFile(path=str(path), text=read_text(path))
 
 
-@action("host.retire", script="00.ctdb")
-def retire(event: ScriptEvent) -> None:
+def retire(node: Node) -> None:
     """Do not start the daemon at boot any more, and end the web UI."""
     from ctdbpy.servers.api import api_server
 
-    if service_control.is_systemd(event):
+    if service_control.is_systemd(node):
         commands.run(["systemctl", "disable", *UNITS], timeout_s=_TIMEOUT_S)
-    api_server.retire(event)
+    api_server.retire(node)

@@ -20,7 +20,8 @@ from ctdbpy.config.schema import script_variables
 from ctdbpy.config.schema.script_variables import LOAD_MAX, PERCENT_MAX, read_directory_limits
 from ctdbpy.errors import ServiceError
 from ctdbpy.runtime import checks, configured
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.event import Event
+from ctdbpy.runtime.node import Node
 from ctdbpy.runtime.state import StateFile
 from ctdbpy.servers.storage import directories
 from ctdbpy.store.disk_errors import usable_bytes
@@ -61,17 +62,17 @@ class Usage:
 _WARNED: Final = StateFile("system/warned.json", set[str])
 
 
-def run(event: ScriptEvent) -> None:
+def run(node: Node, event: Event) -> None:
     """Handle an event. Raises ServiceError if the node should become unhealthy."""
     if event.name != "monitor":
         return
     # First, because the other checks write to that disk.
-    with checks.tolerate_check_errors(event):
-        _check_database_space(event)
-    before = _WARNED.read(event) or set()
+    with checks.tolerate_check_errors(node):
+        _check_database_space(node)
+    before = _WARNED.read(node) or set()
     warned: set[str] = set()
     errors: list[str] = []
-    for usage in _usages(event, errors):
+    for usage in _usages(node, errors):
         if _is_over(usage.percent, usage.limits.unhealthy):
             errors.append(
                 f"{usage.resource} is at {usage.percent} %, and the limit is {usage.limits.unhealthy} %"
@@ -80,96 +81,94 @@ def run(event: ScriptEvent) -> None:
                 errors.append(f"the biggest processes are {_largest_processes()}")
         elif _is_over(usage.percent, usage.limits.warn):
             # Caches of storage servers often fill the memory, so its default limit is only for the log.
-            if usage.resource != "memory" or event.option(MEMORY):
+            if usage.resource != "memory" or node.option(MEMORY):
                 code = codes.DISK_USAGE_HIGH if usage.path else codes.RESOURCE_USAGE_HIGH
-                event.conditions.append(
+                node.conditions.append(
                     code(resource=usage.resource, path=usage.path, percent=usage.limits.warn)
                 )
             if usage.resource not in before:
-                event.warnings.append(
+                node.warnings.append(
                     f"WARNING: {usage.resource} is at {usage.percent} % "
                     f"(warning from {usage.limits.warn} % on)"
                 )
         else:
             if usage.resource in before:
-                event.warnings.append(f"NOTICE: {usage.resource} is back at {usage.percent} %")
+                node.warnings.append(f"NOTICE: {usage.resource} is back at {usage.percent} %")
             continue
         warned.add(usage.resource)
     if warned != before:
-        with checks.tolerate_check_errors(event):
-            _WARNED.write(event, warned)
+        with checks.tolerate_check_errors(node):
+            _WARNED.write(node, warned)
     if errors:
         raise ServiceError(codes.RESOURCES_EXHAUSTED(errors="; ".join(errors)))
 
 
-def read_limits(event: ScriptEvent, option: str, text: str, maximum: int = PERCENT_MAX) -> Limits:
+def read_limits(node: Node, option: str, text: str, maximum: int = PERCENT_MAX) -> Limits:
     """Parse `WARN[:UNHEALTHY]`, where an empty number means no limit. Raises ServiceError."""
     try:
         return Limits(*script_variables.read_limits(text, maximum))
     except ValueError:
-        raise event.option_error(
+        raise node.option_error(
             option, f"'{text}' is not WARN[:UNHEALTHY] in percent, each up to {maximum} or empty"
         ) from None
 
 
-def _usages(event: ScriptEvent, errors: list[str]) -> Iterator[Usage]:
+def _usages(node: Node, errors: list[str]) -> Iterator[Usage]:
     """Yield each usage. Directories that cannot be reached are added to `errors`."""
     file_systems = {}
-    with checks.tolerate_check_errors(event):
-        file_systems = dict(_file_systems(event))
+    with checks.tolerate_check_errors(node):
+        file_systems = dict(_file_systems(node))
     for directory, limits in file_systems.items():
-        with checks.tolerate_check_errors(event):
-            if usage := _file_system_usage(event, directory, limits, len(file_systems), errors):
+        with checks.tolerate_check_errors(node):
+            if usage := _file_system_usage(node, directory, limits, len(file_systems), errors):
                 yield usage
-    with checks.tolerate_check_errors(event):
-        yield Usage(
-            "memory", _memory_percent(), read_limits(event, MEMORY, event.option(MEMORY, _WARN_MEMORY))
-        )
-    with checks.tolerate_check_errors(event):
+    with checks.tolerate_check_errors(node):
+        yield Usage("memory", _memory_percent(), read_limits(node, MEMORY, node.option(MEMORY, _WARN_MEMORY)))
+    with checks.tolerate_check_errors(node):
         percent = int(100 * psutil.getloadavg()[1] / (psutil.cpu_count() or 1))
-        load = read_limits(event, LOAD, event.option(LOAD), LOAD_MAX)
+        load = read_limits(node, LOAD, node.option(LOAD), LOAD_MAX)
         yield Usage("the load per CPU (5 minutes)", percent, load)
 
 
-def _file_systems(event: ScriptEvent) -> Iterator[tuple[str, Limits]]:
-    words = event.option_list(FILE_SYSTEMS)
+def _file_systems(node: Node) -> Iterator[tuple[str, Limits]]:
+    words = node.option_list(FILE_SYSTEMS)
     for word in words:
         try:
             directory, *limits = read_directory_limits(word)
         except ValueError:
-            raise event.option_error(
+            raise node.option_error(
                 FILE_SYSTEMS, f"'{word}' is not DIRECTORY:WARN[:UNHEALTHY] in percent"
             ) from None
         yield directory, Limits(*limits)
     if not words:
-        for directory in _database_directories(event):
+        for directory in _database_directories(node):
             yield directory, Limits(_WARN_FILE_SYSTEM, None)
 
 
-def _database_directories(event: ScriptEvent) -> list[str]:
+def _database_directories(node: Node) -> list[str]:
     """One directory for each file system that has databases. These are local, so they do not hang."""
     by_device: dict[object, str] = {}
-    for path in configured.paths(event).databases:
+    for path in configured.paths(node).databases:
         by_device.setdefault(path.stat().st_dev if path.exists() else path, str(path))
     return list(by_device.values())
 
 
-def _check_database_space(event: ScriptEvent) -> None:
-    for directory in _database_directories(event):
+def _check_database_space(node: Node) -> None:
+    for directory in _database_directories(node):
         with suppress(FileNotFoundError):
             status = os.statvfs(directory)
             if status.f_blocks and usable_bytes(status) < _FULL_BYTES:
-                event.conditions.append(codes.DATABASE_DISK_FULL(path=directory))
+                node.conditions.append(codes.DATABASE_DISK_FULL(path=directory))
 
 
 def _file_system_usage(
-    event: ScriptEvent, directory: str, limits: Limits, count: int, errors: list[str]
+    node: Node, directory: str, limits: Limits, count: int, errors: list[str]
 ) -> Usage | None:
     # Each file system has its own state directory, so one that hangs does not stop the checks of the others.
-    state_dir = event.state_dir(f"system/{directory.strip('/').replace('/', '-') or 'root'}")
+    state_dir = node.state_dir(f"system/{directory.strip('/').replace('/', '-') or 'root'}")
     timeout_s = _HUNG_TIMEOUT_S / count if limits.unhealthy is None else None
     try:
-        with checks.report_long_wait(event, lambda: codes.SCRIPT_WAITS(what=f"the directory '{directory}'")):
+        with checks.report_long_wait(node, lambda: codes.SCRIPT_WAITS(what=f"the directory '{directory}'")):
             [found] = directories.probe_in_child(
                 [directory], _used_percent, state=state_dir, timeout_s=timeout_s
             )
@@ -181,7 +180,7 @@ def _file_system_usage(
         what="the directory", path=directory, error=found.strerror or found, more=""
     )
     if limits.unhealthy is None:
-        event.conditions.append(problem)
+        node.conditions.append(problem)
     else:
         errors.append(problem.text)
     return None

@@ -26,8 +26,7 @@ from ctdbpy.config.validation.privileged_changes import needs_administrator
 from ctdbpy.config.yaml.edits import HEADINGS
 from ctdbpy.errors import ConfigError
 from ctdbpy.host.files.atomic import replace_file, rewrite_file
-from ctdbpy.runtime.actions import action
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
 from ctdbpy.wire.tunables import Tunables
 
 #: The settings that the agent writes, and its parameter for each.
@@ -60,28 +59,24 @@ class Edit:
     change: Change
 
 
-@action("settings.set", script="00.ctdb")
-def set_value(event: ScriptEvent, *, name: str, value: str, dry_run: bool) -> Change:
+def set_value(node: Node, *, name: str, value: str, dry_run: bool) -> Change:
     """Set a setting or a tunable."""
-    return _finish(plan_edit(Paths.from_environment(event.environ), name, value), dry_run=dry_run)
+    return _finish(plan_edit(Paths.from_environment(node.environ), name, value), dry_run=dry_run)
 
 
-@action("settings.set-unprivileged", script="00.ctdb", needs_trust=False)
-def set_unprivileged_value(event: ScriptEvent, *, name: str, value: str, dry_run: bool) -> Change:
+def set_unprivileged_value(node: Node, *, name: str, value: str, dry_run: bool) -> Change:
     """The same over a plain link, with the limits that `config apply` has there."""
-    return _finish(_plan_unprivileged(Paths.from_environment(event.environ), name, value), dry_run=dry_run)
+    return _finish(_plan_unprivileged(Paths.from_environment(node.environ), name, value), dry_run=dry_run)
 
 
-@action("settings.unset", script="00.ctdb")
-def unset_value(event: ScriptEvent, *, name: str, dry_run: bool) -> Change:
+def unset_value(node: Node, *, name: str, dry_run: bool) -> Change:
     """Remove a setting or a tunable."""
-    return _finish(plan_edit(Paths.from_environment(event.environ), name, None), dry_run=dry_run)
+    return _finish(plan_edit(Paths.from_environment(node.environ), name, None), dry_run=dry_run)
 
 
-@action("settings.unset-unprivileged", script="00.ctdb", needs_trust=False)
-def unset_unprivileged_value(event: ScriptEvent, *, name: str, dry_run: bool) -> Change:
+def unset_unprivileged_value(node: Node, *, name: str, dry_run: bool) -> Change:
     """The same over a plain link, with the limits that `config apply` has there."""
-    return _finish(_plan_unprivileged(Paths.from_environment(event.environ), name, None), dry_run=dry_run)
+    return _finish(_plan_unprivileged(Paths.from_environment(node.environ), name, None), dry_run=dry_run)
 
 
 def verb_for(value: str | None) -> str:

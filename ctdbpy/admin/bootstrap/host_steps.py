@@ -11,7 +11,7 @@ from __future__ import annotations
 import base64
 import os
 import sys
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import asdict
 from pathlib import Path
@@ -39,8 +39,7 @@ from ctdbpy.host.process.file_users import end_users
 from ctdbpy.nas.hosts.scripts import missing_package
 from ctdbpy.programs import run_program
 from ctdbpy.runtime import script_setup
-from ctdbpy.runtime.actions import REGISTRY, action
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
 from ctdbpy.system.host import UNITS
 from ctdbpy.waiting import readable
 from ctdbpy.wire.cluster_keys import parse_keys
@@ -71,37 +70,33 @@ class CopiedFile(TypedDict):
 
 
 def handle_request(request: dict[str, Any]) -> dict[str, Any]:
-    """Run the action that `do` names, with the other fields as its arguments. Raises CtdbpyError."""
+    """Run the step that `do` names, with the other fields as its arguments. Raises CtdbpyError."""
     name = request.pop("do")
-    if (step := REGISTRY.get(f"bootstrap.{name}")) is None:
+    if (step := _STEPS.get(name)) is None:
         raise ClientError(f"cannot do {name!r}: install the same package here as on the other hosts")
     try:
-        return step.function(ScriptEvent.from_environment(step.name, (), os.environ), **request) or {}
+        return step(Node.from_environment(os.environ), **request) or {}
     except OSError as error:
         raise ClientError(f"cannot write '{error.filename2 or error.filename}': {error.strerror}") from error
 
 
-@action("bootstrap.look", script="00.ctdb")
-def look(event: ScriptEvent) -> dict[str, Any]:
+def look(node: Node) -> dict[str, Any]:
     """Report facts about the host."""
-    return asdict(host_facts.collect_report(_paths(event)))
+    return asdict(host_facts.collect_report(_paths(node)))
 
 
-@action("bootstrap.storage", script="00.ctdb")
-def storage(_event: ScriptEvent) -> dict[str, Any]:
+def storage(_node: Node) -> dict[str, Any]:
     """Try the storage driver for the host's mounts."""
     return probe_driver()
 
 
-@action("bootstrap.second_path", script="00.ctdb")
-def second_path(_event: ScriptEvent, *, addresses: dict[str, str], port: int) -> dict[str, Any]:
+def second_path(_node: Node, *, addresses: dict[str, str], port: int) -> dict[str, Any]:
     """Try these second addresses, which are given by the nodes' private ones."""
     return {"obstacle": find_obstacle(next(filter(is_local_address, addresses)), addresses, port)}
 
 
-@action("bootstrap.check", script="00.ctdb")
 def check(
-    event: ScriptEvent,
+    node: Node,
     *,
     text: str,
     key_ids: list[str],
@@ -110,23 +105,19 @@ def check(
     scripts: Sequence[str] = (),
 ) -> dict[str, Any]:
     """List the problems that keep the host from being a node that runs these event scripts."""
-    problems = host_facts.problems(_paths(event), host_facts.PlannedFiles(text, tuple(key_ids), probe, joins))
+    problems = host_facts.problems(_paths(node), host_facts.PlannedFiles(text, tuple(key_ids), probe, joins))
     packages = sorted(set(filter(None, map(missing_package, scripts))))
     return {"problems": [*problems, *(f"install {each} there" for each in packages)]}
 
 
-@action("bootstrap.check_nas", script="00.ctdb")
-def check_nas(_event: ScriptEvent, *, offer: nas_needs.Offer) -> dict[str, Any]:
+def check_nas(_node: Node, *, offer: nas_needs.Offer) -> dict[str, Any]:
     """List what the host would serve differently from the other nodes."""
     return {"problems": list(nas_needs.find_problems(offer))}
 
 
-@action("bootstrap.store", script="00.ctdb")
-def store(
-    event: ScriptEvent, *, text: str, keys: str, files: Sequence[CopiedFile] = (), joins: bool = False
-) -> None:
+def store(node: Node, *, text: str, keys: str, files: Sequence[CopiedFile] = (), joins: bool = False) -> None:
     """Write the files and the marker. First stop a daemon that an unfinished run started with other files."""
-    paths = _paths(event)
+    paths = _paths(node)
     key_ids = tuple(key.id for key in parse_keys(keys, "the new key")) if keys else ()
     expected = host_facts.PlannedFiles(text, key_ids, joins=joins)
     is_stored = host_facts.has_files(paths, expected)
@@ -156,23 +147,20 @@ def store(
     )
 
 
-@action("bootstrap.start", script="00.ctdb")
-def start(event: ScriptEvent) -> None:
+def start(node: Node) -> None:
     """Start the daemon, now and at each boot. It starts the servers of its event scripts."""
-    script_setup.disable_all_units(event)
-    _start(_paths(event))
+    script_setup.disable_all_units(node)
+    _start(_paths(node))
 
 
-@action("bootstrap.finish", script="00.ctdb")
-def finish(event: ScriptEvent) -> None:
+def finish(node: Node) -> None:
     """Remove the marker: the node works."""
-    host_facts.unfinished_marker(_paths(event)).unlink(missing_ok=True)
+    host_facts.unfinished_marker(_paths(node)).unlink(missing_ok=True)
 
 
-@action("bootstrap.force_quorum", script="00.ctdb")
-def force_quorum(event: ScriptEvent, *, lost: list[int], dry_run: bool) -> dict[str, Any]:
+def force_quorum(node: Node, *, lost: list[int], dry_run: bool) -> dict[str, Any]:
     """Stop the daemon, and delete the lost nodes from this host's files. Returns the new quorum rule."""
-    paths = _paths(event)
+    paths = _paths(node)
     forced = lost_majority.plan(paths, lost)
     if not (dry_run or forced.is_stored):
         if _SYSTEMD.is_dir():
@@ -185,13 +173,12 @@ def force_quorum(event: ScriptEvent, *, lost: list[int], dry_run: bool) -> dict[
     return {"rule": forced.config.rule.text}
 
 
-@action("bootstrap.start_daemon", script="00.ctdb")
-def start_daemon(event: ScriptEvent) -> None:
+def start_daemon(node: Node) -> None:
     """Start the daemon, without a change of what starts at boot."""
     if _SYSTEMD.is_dir():
         _run(["systemctl", "start", "ctdbpyd"])
     else:
-        _start(_paths(event))
+        _start(_paths(node))
 
 
 def change_address(paths: Paths, address: str) -> None:
@@ -200,7 +187,7 @@ def change_address(paths: Paths, address: str) -> None:
     try:
         own_address.store(paths, address)
     finally:
-        start_daemon.function(ScriptEvent.from_environment("start", (), os.environ))
+        start_daemon(Node.from_environment(os.environ))
 
 
 def end_daemon(paths: Paths) -> None:
@@ -223,8 +210,8 @@ def _decode(file: CopiedFile) -> HostFile:
     return HostFile(**fields)
 
 
-def _paths(event: ScriptEvent) -> Paths:
-    return Paths.from_environment(event.environ)
+def _paths(node: Node) -> Paths:
+    return Paths.from_environment(node.environ)
 
 
 def _stop(paths: Paths) -> None:
@@ -271,3 +258,18 @@ def _run(args: list[str], verb: str = "start") -> None:
         raise ClientError(f"cannot {verb} the daemon: {error}") from error
     if result.status:
         raise ClientError(f"cannot {verb} the daemon: {result.errors.strip() or result.failure}")
+
+
+#: What `handle_request` runs, by the names that all releases use.
+_STEPS: Final[dict[str, Callable[..., Any]]] = {
+    "look": look,
+    "storage": storage,
+    "second_path": second_path,
+    "check": check,
+    "check_nas": check_nas,
+    "store": store,
+    "start": start,
+    "finish": finish,
+    "force_quorum": force_quorum,
+    "start_daemon": start_daemon,
+}

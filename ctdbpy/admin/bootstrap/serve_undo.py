@@ -29,7 +29,7 @@ from ctdbpy.nas.entries import SambaSetup
 from ctdbpy.nas.hosts import continuous, samba_daemons
 from ctdbpy.nas.reconciling import triggers as reconciler
 from ctdbpy.runtime import event_scripts
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
 from ctdbpy.servers.api import api_server
 from ctdbpy.servers.smb import dcerpcd, setup, smbd, standalone
 from ctdbpy.servers.smb.smb_conf import SambaConfiguration
@@ -57,9 +57,10 @@ def check(paths: Paths) -> Undo | None:
     """Plan the way back, and change nothing. Returns None if this host is no node."""
     if not (paths.cluster.exists() or os.path.exists(paths.nodes) or setup.has_clustering_block()):
         return None
-    node, event = stored_node.require_single(paths), single_node.samba_event()
-    undo = Undo(node, setup.read_standalone_configuration(), restores=setup.has_clustering_block())
-    document = give_back.read_document(event, node.read_database)
+    stored = stored_node.require_single(paths)
+    node = single_node.samba_node()
+    undo = Undo(stored, setup.read_standalone_configuration(), restores=setup.has_clustering_block())
+    document = give_back.read_document(node, stored.read_database)
     has_served = document.is_on(SambaSetup()) and document.entries[SambaSetup().key].is_settled
     if not (undo.restores or paths.undo_marker.exists()):
         undo.restores = has_served or _was_left_empty(document, undo.configuration)
@@ -70,31 +71,32 @@ def check(paths: Paths) -> Undo | None:
             )
     if undo.restores and has_served:
         for name in standalone.expected_databases(undo.configuration):
-            if not (file := node.database_file(name)).exists():
+            if not (file := stored.database_file(name)).exists():
                 undo.risks.append(f"'{file}' is missing, so Samba gets its old {name} back")
-    if event.is_enabled(entries.NFS) or event.is_enabled(entries.ISCSI):
+    if node.is_enabled(entries.NFS) or node.is_enabled(entries.ISCSI):
         undo.warnings.append("all NFS exports and LUNs end, and systemd does not start their servers")
     return undo
 
 
 def run(paths: Paths, undo: Undo) -> Done:
     """Stop the daemon, and start Samba. If Samba cannot get its databases, the daemon goes on."""
-    event, warnings = single_node.samba_event(), [*undo.risks, *undo.warnings]
-    scripts = samba_daemons.enabled_scripts(event)
+    node = single_node.samba_node()
+    warnings = [*undo.risks, *undo.warnings]
+    scripts = samba_daemons.enabled_scripts(node)
     try:
         with ExitStack() as rollback:
             if paths.pidfile.exists():
-                rollback.callback(host_steps.start_daemon.function, event)
-            _stop_all(paths, event)
+                rollback.callback(host_steps.start_daemon, node)
+            _stop_all(paths, node)
             if undo.restores:
-                warnings += give_back.restore_samba(event, paths, undo.node.read_database, undo.configuration)
+                warnings += give_back.restore_samba(node, paths, undo.node.read_database, undo.configuration)
             rollback.pop_all()
         try:
-            _leave_host(paths, event)
+            _leave_host(paths, node)
             warnings += give_back.leave_placeholders()
         finally:
-            warnings += samba_daemons.start(event, scripts)
-            warnings += _end_web_ui(event)
+            warnings += samba_daemons.start(node, scripts)
+            warnings += _end_web_ui(node)
     except OSError as error:
         raise ClientError(f"cannot go back: {error}; after the repair, repeat this command") from None
     whose = "the same" if undo.restores else "its own"
@@ -136,27 +138,27 @@ def _was_left_empty(document: Document, configuration: SambaConfiguration) -> bo
     return found is not None and not (found.is_on or found.imports or setup.own_state(configuration))
 
 
-def _stop_all(paths: Paths, event: ScriptEvent) -> None:
+def _stop_all(paths: Paths, node: Node) -> None:
     """End each process that could still change the databases or smb.conf."""
     host_steps.end_daemon(paths)
-    end_users(reconciler.lock_file(event), grace_s=_RECONCILER_GRACE_S)
-    samba_daemons.stop(event)
+    end_users(reconciler.lock_file(node), grace_s=_RECONCILER_GRACE_S)
+    samba_daemons.stop(node)
 
 
-def _leave_host(paths: Paths, event: ScriptEvent) -> None:
+def _leave_host(paths: Paths, node: Node) -> None:
     """Have the next boot start Samba, and not the daemon."""
     give_back.write_marker(paths)
-    if event.is_enabled(dcerpcd.SCRIPT):
+    if node.is_enabled(dcerpcd.SCRIPT):
         continuous.start_rpc_on_demand()
-    samba_daemons.return_to_systemd(event)
-    smbd.forget_storage(event)
+    samba_daemons.return_to_systemd(node)
+    smbd.forget_storage(node)
     host_steps.disable_at_boot()
 
 
-def _end_web_ui(event: ScriptEvent) -> list[str]:
+def _end_web_ui(node: Node) -> list[str]:
     """Returns warnings: a failure must not keep Samba from serving."""
     try:
-        api_server.retire(event)
+        api_server.retire(node)
     except CtdbpyError as error:
         return [f"the web UI may still listen: {error}"]
     return []

@@ -16,7 +16,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Any, Final, ParamSpec
+from typing import Any, Concatenate, Final, ParamSpec
 
 from ctdbpy.admin.bootstrap import host_steps
 from ctdbpy.admin.bootstrap.plan import SOURCE, HostReport, InitAnswers, NewNode, cluster_file, strip_location
@@ -36,7 +36,7 @@ from ctdbpy.diagnosis.checks.peers import Clocks, Versions, clock_ahead_s
 from ctdbpy.diagnosis.checks.registry import Scope, run_checks
 from ctdbpy.diagnosis.health.link_security import query_security_notes
 from ctdbpy.errors import ClientError, ConfigError
-from ctdbpy.runtime.actions import Action
+from ctdbpy.runtime.node import Node
 from ctdbpy.system.ssh import Host
 from ctdbpy.wire.cluster_keys import ClusterKey, keys_text
 from ctdbpy.wire.link_security import LinkSecurity
@@ -246,7 +246,7 @@ def finish(setup: ClusterSetup, cluster: Cluster, *, wait: bool) -> bool:
 def request_all(
     nodes: Sequence[NewNode | ClusterNode],
     prefix: str,
-    step: Action[_P, Any],
+    step: Callable[Concatenate[Node, _P], Any],
     /,
     *args: _P.args,
     **kwargs: _P.kwargs,
@@ -259,7 +259,7 @@ def request_all(
     def send(node: NewNode | ClusterNode) -> Any:
         try:
             assert not args
-            request = json.dumps({"do": step.name.removeprefix("bootstrap."), **kwargs}).encode()
+            request = json.dumps({"do": step.__name__, **kwargs}).encode()
             return Host.at(node.address).query(["cluster", "new-host"], request, timeout_s=_STEP_TIMEOUT_S)
         except ClientError as error:
             return {"problems": [str(error)]}

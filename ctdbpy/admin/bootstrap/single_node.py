@@ -9,7 +9,7 @@ from __future__ import annotations
 import os
 import stat
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
@@ -36,9 +36,8 @@ from ctdbpy.nas.grants import reach
 from ctdbpy.nas.hosts import samba_daemons
 from ctdbpy.nas.kinds.share.model import HOMES
 from ctdbpy.nas.planning import survey
-from ctdbpy.runtime import checks
-from ctdbpy.runtime.actions import script_options
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime import checks, options
+from ctdbpy.runtime.node import Node
 from ctdbpy.servers.facts.directories import overlaps
 from ctdbpy.servers.smb import direct_shares, password_sync, smbd
 from ctdbpy.servers.smb import setup as samba
@@ -82,7 +81,7 @@ class SingleNode:
 
 def check(paths: Paths, folder: Folder | None, address: str) -> SingleNode:
     """Plan, and change nothing. Raises CtdbpyError, with all obstacles."""
-    found, event = SingleNode(), samba_event()
+    found, node = SingleNode(), samba_node()
     obstacles: list[CtdbpyError] = []
     if host_facts.collect_report(paths).taken and paths.cluster.exists():
         _check_node(found, paths, address)
@@ -90,7 +89,7 @@ def check(paths: Paths, folder: Folder | None, address: str) -> SingleNode:
         with _collecting(obstacles):
             _plan_node(found, paths, address)
     with _collecting(obstacles):
-        _check_samba(found, event, folder, obstacles)
+        _check_samba(found, node, folder, obstacles)
     if len(obstacles) == 1:
         raise obstacles[0]
     if obstacles:
@@ -111,15 +110,15 @@ def start(paths: Paths, checked: SingleNode, progress: Callable[[str], None]) ->
         return
     if checked.new_address:
         host_steps.change_address(paths, checked.new_address)
-    host_steps.start.function(samba_event())
+    host_steps.start(samba_node())
 
 
 def take_over(cluster: Cluster, checked: SingleNode) -> Iterator[Done]:
     """Make Samba clustered, adopt what it has, and add the share. Raises CtdbpyError."""
     cluster.wait_healthy()
-    event = samba_event()
-    host_steps.finish.function(event)
-    give_back.update_document(event)
+    node = samba_node()
+    host_steps.finish(node)
+    give_back.update_document(node)
     yield shares.adopt(cluster, all=True)
     if any(accounts := account_adoption.samba_accounts()):
         yield account_adoption.adopt(cluster, *accounts, needs_all=False)
@@ -148,13 +147,13 @@ def locked(paths: Paths) -> Iterator[None]:
         yield
 
 
-def samba_event() -> ScriptEvent:
-    """An event with the options of 50.samba, or without them if they do not load."""
-    plain = ScriptEvent.from_environment("serve", (), os.environ)
-    os.environ.setdefault("CTDB_BASE", str(plain.base))
-    with suppress(CheckError), script_options(SAMBA, plain.name) as event:
-        return event
-    return plain
+def samba_node() -> Node:
+    """This node with the options of 50.samba, or without them if they do not load."""
+    plain = Node.from_environment(os.environ)
+    try:
+        return options.load(plain, SAMBA)
+    except CheckError:
+        return plain
 
 
 @contextmanager
@@ -166,25 +165,23 @@ def _collecting(obstacles: list[CtdbpyError]) -> Iterator[None]:
         obstacles.append(error)
 
 
-def _check_samba(
-    found: SingleNode, event: ScriptEvent, folder: Folder | None, obstacles: list[CtdbpyError]
-) -> None:
+def _check_samba(found: SingleNode, node: Node, folder: Folder | None, obstacles: list[CtdbpyError]) -> None:
     """Check Samba, its shares and accounts, and the new folder."""
     configuration = samba.read_configuration()
     bare: set[str] = set()
     if configuration.value("global", "clustering") != "yes":
         with _collecting(obstacles):
-            bare = _rehearse_samba(found, event, configuration)
+            bare = _rehearse_samba(found, node, configuration)
     directories = filter(None, map(configuration.directory_of, share_adoption.file_shares(configuration)))
     shared_directory.allowed_folders().update(each.directory for each in directories if not each.is_parent)
     if folder is not None:
         with _collecting(obstacles):
             folder = replace(folder, path=os.path.realpath(folder.path))
-            _require_mounted(event, folder.path, bare)
+            _require_mounted(node, folder.path, bare)
             _plan_share(found, configuration, folder)
     with _collecting(obstacles):
         _rehearse_adoption(found, configuration)
-    plan = survey.rehearse(event, [found.share] if found.share else [])
+    plan = survey.rehearse(node, [found.share] if found.share else [])
     if found.share:
         text = f"{found.share.path!r} is shared as {found.share.name!r}"
         found.notes.append("; ".join([text, *plan.directory_notes]))
@@ -232,13 +229,13 @@ def _check_node(found: SingleNode, paths: Paths, address: str) -> None:
         found.notes.append(f"ctdbpyd and its servers restart, and the node gets the address {wanted}")
 
 
-def _rehearse_samba(found: SingleNode, event: ScriptEvent, configuration: SambaConfiguration) -> set[str]:
+def _rehearse_samba(found: SingleNode, node: Node, configuration: SambaConfiguration) -> set[str]:
     """A node's smbd starts only on conditions that a stand-alone one does not have.
 
     Returns the empty directories on which a share's file system seems to be missing.
     """
     try:
-        rehearsal = smbd.rehearse_start(event, configuration)
+        rehearsal = smbd.rehearse_start(node, configuration)
     except ServiceError as error:
         raise ClientError(
             f"cannot serve, nothing was changed: {error}; repair that, or give the share 'available = no'"
@@ -263,7 +260,7 @@ def _rehearse_samba(found: SingleNode, event: ScriptEvent, configuration: SambaC
             f"'{password_sync.PARAMETER}' is turned off, because with Debian's 'passwd chat' it lets no "
             "user change a password"
         )
-    if samba_daemons.would_lose_netbios(event):
+    if samba_daemons.would_lose_netbios(node):
         found.side_effects.append("nmbd stops; 'ctdbctl script enable 48.netbios' starts it again")
     for each in rehearsal.mount_points:
         found.side_effects.append(f"if '{each}' is unmounted, its share is closed until it is mounted again")
@@ -279,12 +276,12 @@ def _has_unused_homes(configuration: SambaConfiguration) -> bool:
     return is_stock and not SectionFiles(main_file()).obstacle(HOMES, [HOMES])
 
 
-def _require_mounted(event: ScriptEvent, path: str, bare: set[str]) -> None:
+def _require_mounted(node: Node, path: str, bare: set[str]) -> None:
     """The folder would be made below an empty mount point, and its share be closed at once."""
-    if event.option_bool(direct_shares.SKIP_OPTION, default=False):
+    if node.option_bool(direct_shares.SKIP_OPTION, default=False):
         return
     memory = expected_mounts.REMEMBERED.of("samba")
-    if reason := expected_mounts.find_unmounted_paths(event, memory, "the folder", lambda: [path]).get(path):
+    if reason := expected_mounts.find_unmounted_paths(node, memory, "the folder", lambda: [path]).get(path):
         raise ClientError(f"cannot share {path!r}, nothing was changed: {reason}")
     if directory := next(filter(Path(path).is_relative_to, bare), None):
         raise ClientError(

@@ -8,12 +8,12 @@ from ipaddress import ip_address
 
 from ctdbpy.admin.commands.answers import AccessChange, Answer, Done
 from ctdbpy.admin.commands.definition import Role, command
-from ctdbpy.admin.nas import actions
 from ctdbpy.admin.nas.change import Outcome, run_here
 from ctdbpy.admin.nas.preview import Preview, preview
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.errors import InvalidArgument
 from ctdbpy.nas.grants.messages import Rows
+from ctdbpy.nas.subject import QUERY_ACCESS
 from ctdbpy.runtime import typed_json
 from ctdbpy.wire.text import valid_utf8
 
@@ -75,7 +75,7 @@ def access(
         raise InvalidArgument(f"cannot use the client {client!r}: give its IP address") from None
     data = run_here(
         cluster,
-        actions.QUERY_ACCESS,
+        QUERY_ACCESS,
         share=share,
         user=user.strip(),
         path=path,

@@ -10,7 +10,7 @@ from typing import Final
 from ctdbpy.admin.commands.answers import Answer, Done
 from ctdbpy.admin.commands.definition import Role, command
 from ctdbpy.admin.nas.change import Changes, Current, change, drop, put, require_ready, run_here
-from ctdbpy.alerts import receivers
+from ctdbpy.alerts.subject import CHECK_RECEIVER, LIST_RECEIVERS, STORE_URLS, TEST_RECEIVER
 from ctdbpy.client.nodes import Cluster, active, connected
 from ctdbpy.errors import ClientError, InvalidArgument, NotFound
 from ctdbpy.nas.entries import Receiver
@@ -43,7 +43,7 @@ class AlertReceivers(Answer):
 @command("Alerts", Role.VIEW)
 def list_(cluster: Cluster) -> AlertReceivers:
     """Show who is told when a warning or an error begins and ends."""
-    found = run_here(cluster, receivers.list_)
+    found = run_here(cluster, LIST_RECEIVERS)
     return AlertReceivers(tuple(AlertReceiver(name, *found[name]) for name in sorted(found)))
 
 
@@ -60,7 +60,7 @@ def add(cluster: Cluster, *, receiver: str, url: str) -> Done:
     require_ready(cluster)
     require_usable(cluster, new, url := url.strip())
     change(cluster, lambda _current: put(new), is_dry_run=True)
-    run_here(cluster, receivers.store, urls={new.identity: url})
+    run_here(cluster, STORE_URLS, urls={new.identity: url})
     outcome = change(cluster, lambda _current: put(new))
     outcome.require_success(f"cannot add {new}")
     verb = "has its new URL" if outcome.before.find(new) else "is added"
@@ -71,10 +71,10 @@ def add(cluster: Cluster, *, receiver: str, url: str) -> Done:
 def test(cluster: Cluster, *, receiver: str) -> Done:
     """Send a test message from each node, because any of them may have to send an alert."""
     asked = Receiver(receiver)
-    if asked.identity not in run_here(cluster, receivers.list_):
+    if asked.identity not in run_here(cluster, LIST_RECEIVERS):
         raise _not_found(asked)
     sent, errors = run_on_nodes(
-        cluster.connection, connected(cluster.nodes()), receivers.test, name=asked.identity
+        cluster.connection, connected(cluster.nodes()), TEST_RECEIVER, name=asked.identity
     )
     if errors:
         reasons = "; ".join(f"node {pnn}: {text}" for pnn, text in sorted(errors.items()))
@@ -93,7 +93,7 @@ def remove(cluster: Cluster, *, receiver: str) -> Done:
         return drop(old)
 
     outcome = change(cluster, edit)
-    run_here(cluster, receivers.store, urls={old.identity: ""})
+    run_here(cluster, STORE_URLS, urls={old.identity: ""})
     return Done(f"{old} is removed", warning=outcome.warning)
 
 
@@ -103,7 +103,7 @@ def require_usable(cluster: Cluster, receiver: Receiver, url: str) -> None:
         raise InvalidArgument(
             f"cannot use the URL of {receiver}: give one line as SCHEME://..., of up to {_URL_MAX} characters"
         )
-    _, errors = run_on_nodes(cluster.connection, active(cluster.nodes()), receivers.check, url=url)
+    _, errors = run_on_nodes(cluster.connection, active(cluster.nodes()), CHECK_RECEIVER, url=url)
     for pnn, error in errors.items():
         raise ClientError(f"cannot use the URL of {receiver}: node {pnn}: {error}")
 

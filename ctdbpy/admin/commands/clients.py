@@ -21,11 +21,12 @@ from ctdbpy.client.targets import nodes_of, reasons_of, resolve_node
 from ctdbpy.conditions import codes
 from ctdbpy.errors import ClientError, InvalidArgument, NotFound
 from ctdbpy.runtime.node_actions import ask_nodes, require_all, run_on_node, run_on_nodes
-from ctdbpy.servers.nfs import holders as nfs_holders
+from ctdbpy.servers.nfs.subject import FREE_LOCKS
 from ctdbpy.servers.smb.clients import actions, locking
 from ctdbpy.servers.smb.clients.actions import FileRow
 from ctdbpy.servers.smb.clients.names import is_guess, matches_name
 from ctdbpy.servers.smb.clients.smbstatus import ACCESS
+from ctdbpy.servers.smb.subject import CLOSE_HANDLES, LIST_CONNECTIONS, LIST_FILES, LIST_SESSIONS
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.records import db_id_of
 
@@ -242,7 +243,7 @@ def files(
     found = run_on_node(
         connection,
         pnn,
-        actions.list_files,
+        LIST_FILES,
         path=path,
         is_part=True,
         client=client,
@@ -338,9 +339,7 @@ def close(
     connection = cluster.connection
     path, rows = _select_handles(connection, path, client, user, handles)
     pnn = resolve_node(connection, _samba_node(connection))
-    result = run_on_node(
-        connection, pnn, actions.close_handles, path=path, handles=[row["handle"] for row in rows]
-    )
+    result = run_on_node(connection, pnn, CLOSE_HANDLES, path=path, handles=[row["handle"] for row in rows])
     closed = [_to_open_file(row) for row in rows if row["handle"] not in result["remaining"]]
     notes = [f"'{path}' is closed for {_holders(closed)}"] if closed else []
     if ended := [_to_open_file(row) for row in rows if row["process"] in result["exited"]]:
@@ -374,7 +373,7 @@ def free_locks(cluster: Cluster, *, client: str) -> Done:
     if not (found or problems):
         raise NotFound(f"cannot free the NFS locks of {client}: no node has any; see 'ctdbctl files'")
     pnns = {each.node for each in found}
-    reasons, errors = run_on_nodes(cluster.connection, pnns, nfs_holders.free, client=client)
+    reasons, errors = run_on_nodes(cluster.connection, pnns, FREE_LOCKS, client=client)
     if problems := problems + [f"node {pnn}: {why}" for pnn, why in (reasons | errors).items() if why]:
         raise ClientError(f"cannot free all NFS locks of {client}: {'; '.join(problems)}")
     return Done(f"the NFS locks of {client} are free")
@@ -411,12 +410,12 @@ def _collect_clients(connection: Connection, pnns: list[int]) -> tuple[list[Conn
     """Join the nodes' sockets with Samba's sessions. Returns what is known, and warnings about the rest."""
     linked = set(pnns) & set(connected(nodes_of(connection)))
     alive = connection.controls(Control.PING, nodes=linked, timeout_s=PEER_TIMEOUT_S)
-    results, errors = run_on_nodes(connection, alive, actions.list_connections)
+    results, errors = run_on_nodes(connection, alive, LIST_CONNECTIONS)
     errors |= {pnn: "it does not answer" for pnn in pnns if pnn not in alive}
     warnings = [f"cannot list the connections of node {pnn}: {errors[pnn]}" for pnn in sorted(errors)]
     try:
         samba = _samba_node(connection)
-        sessions = [] if samba is None else run_on_node(connection, samba, actions.list_sessions)
+        sessions = [] if samba is None else run_on_node(connection, samba, LIST_SESSIONS)
     except ClientError as error:
         sessions = []
         warnings.append(str(error))
@@ -492,9 +491,9 @@ def _find_file(
         "limit": LIMIT_MAX,
     }
     if not timeout_s:
-        return run_on_node(connection, pnn, actions.list_files, **arguments)
+        return run_on_node(connection, pnn, LIST_FILES, **arguments)
     found: actions.FileRows = require_all(
-        ask_nodes(connection, [pnn], actions.list_files.name, arguments, timeout_s)
+        ask_nodes(connection, [pnn], LIST_FILES.name, arguments, timeout_s)
     )[pnn]
     return found
 

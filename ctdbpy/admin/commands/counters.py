@@ -13,6 +13,7 @@ from ctdbpy.admin.commands.definition import Role, command
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.client.targets import poll_connected, resolve_node
+from ctdbpy.servers.smb.subject import READ_PATHS
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.nodes import Timeval
 from ctdbpy.wire.statistics import DbStatistics, HotKey, LatencyCounter, Statistics, StatisticsList
@@ -221,7 +222,7 @@ def with_paths(
     """Add `path` to a node's hot records, and for this node `rsn`. Starts a process only for another node."""
     # Imported here because they load libtdb.
     from ctdbpy.runtime.node_actions import run_on_nodes
-    from ctdbpy.servers.smb.clients import actions, hot_files
+    from ctdbpy.servers.smb.clients import hot_files
 
     keys = [each.key for each in records if each.database in hot_files.FILE_DATABASES]
     if pnn is None or pnn == connection.pnn:
@@ -230,7 +231,7 @@ def with_paths(
             replace(each, rsn=hot_files.read_rsn(connection, each.database, each.key)) for each in records
         ]
     else:
-        paths = run_on_nodes(connection, [pnn], actions.read_paths, keys=keys)[0].get(pnn, {}) if keys else {}
+        paths = run_on_nodes(connection, [pnn], READ_PATHS, keys=keys)[0].get(pnn, {}) if keys else {}
     return tuple(replace(each, path=paths.get(each.key)) for each in records)
 
 

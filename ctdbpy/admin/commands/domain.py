@@ -17,6 +17,7 @@ from ctdbpy.nas.entries import Export
 from ctdbpy.runtime.node_actions import run_on_nodes
 from ctdbpy.servers.domain import ads, membership, steps
 from ctdbpy.servers.domain.membership import Membership
+from ctdbpy.servers.domain.subject import INSPECT_MEMBER
 
 
 @dataclass(frozen=True, slots=True)
@@ -117,7 +118,7 @@ def join(
 def status(cluster: Cluster) -> DomainStatus:
     """Show the cluster's domain, and the result of each node's last check of it."""
     nodes = nodes_of(cluster.connection)
-    states, errors = run_on_nodes(cluster.connection, active(nodes), steps.inspect)
+    states, errors = run_on_nodes(cluster.connection, active(nodes), INSPECT_MEMBER)
     if not states:
         raise ClientError(f"cannot show the domain: {next(iter(errors.values()), 'no node is active')}")
     member = next((each for each in states.values() if each["realm"]), None)

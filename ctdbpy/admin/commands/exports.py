@@ -12,7 +12,7 @@ from ctdbpy.admin.commands.access import dry_run_of
 from ctdbpy.admin.commands.answers import Answer, Done
 from ctdbpy.admin.commands.definition import Role, command
 from ctdbpy.admin.commands.serving import find_serving_node, stale_warnings
-from ctdbpy.admin.nas import actions, export_import
+from ctdbpy.admin.nas import export_import
 from ctdbpy.admin.nas.change import (
     Changes,
     Current,
@@ -29,17 +29,17 @@ from ctdbpy.admin.nas.change import (
 from ctdbpy.admin.nas.usage import Usage, measure, parse_quota
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.errors import ClientError, InvalidArgument, NotFound
-from ctdbpy.nas import previous_versions
-from ctdbpy.nas.adoption import export_adoption
 from ctdbpy.nas.core.refusal import EntryError
 from ctdbpy.nas.document import Document
 from ctdbpy.nas.entries import NFS, Export, select
 from ctdbpy.nas.kinds.export import tree
+from ctdbpy.nas.subject import ADOPT_EXPORTS, LIST_REVISIONS, READ_EXPORT_SURROUNDINGS, TAKE_SNAPSHOT
 from ctdbpy.runtime.node_actions import run_on_node
 from ctdbpy.servers.facts.directories import normalize
 from ctdbpy.servers.facts.nfs_servers import ConfiguredExport
-from ctdbpy.servers.nfs import export_table, managed_exports
+from ctdbpy.servers.nfs import export_table
 from ctdbpy.servers.nfs.client_rules import normalize_clients, normalize_sec
+from ctdbpy.servers.nfs.subject import INSPECT_NFS
 from ctdbpy.servers.storage import snapshot_schedule
 
 
@@ -98,8 +98,8 @@ def list_(cluster: Cluster) -> NfsExports:
     revisions = {}
     with suppress(ClientError):  # The node may run an older release.
         # They come first, so that none is newer than its row.
-        revisions = run_on_node(cluster.connection, pnn, actions.LIST_REVISIONS, kind=Export.KIND)
-    state = run_on_node(cluster.connection, pnn, managed_exports.inspect, cached=bool(outage))
+        revisions = run_on_node(cluster.connection, pnn, LIST_REVISIONS, kind=Export.KIND)
+    state = run_on_node(cluster.connection, pnn, INSPECT_NFS, cached=bool(outage))
     mounted = [each["path"] for each in state["by_hand"] if each["is_mounted"]]
     usages = measure(cluster, pnn, mounted + [each["path"] for each in state["managed"]])
 
@@ -290,7 +290,7 @@ def adopt(
     require_ready(cluster)
     outcome, path = Outcome(Document()), path and normalize(path)
     try:
-        revision, paths, obstacles = run_here(cluster, export_adoption.commit, path=path)
+        revision, paths, obstacles = run_here(cluster, ADOPT_EXPORTS, path=path)
     except ClientError as error:
         raise ClientError(f"cannot adopt {repr(path) if path else 'the exports'}: {error}") from None
     reasons = "".join(f"\n  {each!r}: {reason}" for each, reason in obstacles.items())
@@ -300,7 +300,7 @@ def adopt(
     if obstacles:
         outcome.warnings.append(left)
     watch(cluster, revision, outcome)
-    for each, refusal in run_here(cluster, managed_exports.inspect)["refused"].items():
+    for each, refusal in run_here(cluster, INSPECT_NFS)["refused"].items():
         if each in paths:
             raise ClientError(f"{each!r} is adopted, but the server refuses its new text: {refusal}")
     done = f"the export {paths[0]!r} is" if len(paths) == 1 else f"{len(paths)} exports are"
@@ -311,7 +311,7 @@ def adopt(
 def snapshot(cluster: Cluster, *, path: str) -> Done:
     """Take a snapshot of an export now, beside those of its schedule."""
     path = _find_managed(cluster, read(cluster), str(Path(path))).path
-    return Done(f"{path!r} has a snapshot of {run_here(cluster, previous_versions.take, share=path)}")
+    return Done(f"{path!r} has a snapshot of {run_here(cluster, TAKE_SNAPSHOT, share=path)}")
 
 
 @command("Exports", Role.ADMINISTER, confirm="the NFS clients of '{path}' will lose access; its files stay")
@@ -337,7 +337,7 @@ def _import(cluster: Cluster, text: str, source: str) -> Done:
     found = export_import.parse(text, source)
     is_invalid = bool(found.obstacles)
     require_ready(cluster)
-    export_import.fit(found, run_here(cluster, export_adoption.surroundings, names=found.host_names))
+    export_import.fit(found, run_here(cluster, READ_EXPORT_SURROUNDINGS, names=found.host_names))
     outcome = _add_all(cluster, found)
     if outcome is None:
         raise (InvalidArgument if is_invalid else ClientError)(found.refusal())
@@ -413,8 +413,6 @@ def _warn_of_own_options(outcome: Outcome, export: Export, **settings: object) -
 def _find_managed(cluster: Cluster, current: Current, path: str) -> Export:
     if export := current.document.get(Export, path):
         return export
-    if any(
-        Path(each["path"]) == Path(path) for each in run_here(cluster, managed_exports.inspect)["by_hand"]
-    ):
+    if any(Path(each["path"]) == Path(path) for each in run_here(cluster, INSPECT_NFS)["by_hand"]):
         raise ClientError(f"cannot change {path!r}: it was made by hand; see 'ctdbctl export adopt'")
     raise NotFound(f"cannot find the export {path!r}; see 'ctdbctl export list'")

@@ -18,7 +18,7 @@ from ctdbpy.config.services.iscsi_targets import admits_several
 from ctdbpy.errors import InvalidArgument, NotFound
 from ctdbpy.nas.entries import ISCSI, Lun, Target, select
 from ctdbpy.nas.kinds.target.model import BLOCK_BYTES
-from ctdbpy.nas.planning import inspection
+from ctdbpy.nas.subject import LIST_LUNS
 from ctdbpy.servers.facts.directories import normalize
 from ctdbpy.servers.facts.portals import ANY_IPV4
 
@@ -75,7 +75,7 @@ def list_(cluster: Cluster) -> IscsiLuns:
             e.get("size_bytes"),
             e.get("revision"),
         )
-        for e in run_here(cluster, inspection.list_luns)
+        for e in run_here(cluster, LIST_LUNS)
     ]
     return IscsiLuns(tuple(sorted(rows, key=lambda each: (each.target, each.number))))
 

@@ -17,9 +17,9 @@ from ctdbpy.client.nodes import Cluster, connected
 from ctdbpy.client.targets import resolve_node
 from ctdbpy.errors import ClientError, ConfigError, InvalidArgument, NotFound
 from ctdbpy.maintenance import drain, records
-from ctdbpy.nas.planning import inspection
+from ctdbpy.nas.subject import LIST_LUNS
 from ctdbpy.runtime.node_actions import require_all, run_on_node, run_on_nodes
-from ctdbpy.system import host
+from ctdbpy.system.subject import LIST_INTERFACES, RETIRE_HOST
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.maintenance import CLIENTS_TIMEOUT_S
 
@@ -63,7 +63,7 @@ def remove(
         plan = edits.plan(
             cluster, file, edits.without_node(file, entry), skip_unreachable=False, leaving=[pnn]
         )
-        if errors := run_on_nodes(connection, [pnn], host.retire)[1]:
+        if errors := run_on_nodes(connection, [pnn], RETIRE_HOST)[1]:
             warnings.append(f"its daemon or its web UI may start at boot: {errors[pnn]}")
         connection.tell(Control.SHUTDOWN, destnode=pnn)
         cluster.until("its daemon has ended", lambda: pnn not in connected(cluster.nodes()) or None)
@@ -92,7 +92,7 @@ def create(
     address = parse_address(network.partition("/")[0]).host
     if any(each.address == address for each in file.addresses):
         raise InvalidArgument(f"cannot add {address}: it is a public address already")
-    found = require_all(run_on_nodes(connection, connected(cluster.nodes()), host.interfaces))
+    found = require_all(run_on_nodes(connection, connected(cluster.nodes()), LIST_INTERFACES))
     known = {each.address.host for each in connection.ask(Control.GET_PUBLIC_IPS).ips}
     for pnn, interfaces in found.items():
         for name, texts in interfaces.items():
@@ -128,7 +128,7 @@ def destroy(cluster: Cluster, *, address: str, skip_unreachable: bool = False) -
     address, file = parse_address(address.partition("/")[0]).host, edits.read_file(cluster)
     if all(each.address != address for each in file.addresses):
         raise NotFound(f"cannot remove {address}: cluster.yaml has no such address; see 'ctdbctl ip list'")
-    for lun in run_on_node(cluster.connection, cluster.connection.pnn, inspection.list_luns):
+    for lun in run_on_node(cluster.connection, cluster.connection.pnn, LIST_LUNS):
         if lun["address"] == address:
             raise ClientError(
                 f"cannot remove {address}: the target {lun['target']!r} uses it; remove that first"

@@ -16,7 +16,7 @@ from ctdbpy.admin.nas import change
 from ctdbpy.admin.nas.change import Current, EntryRefused, Outcome
 from ctdbpy.admin.nas.file import Domain, NasFile, format_file, format_value, parse
 from ctdbpy.admin.nas.preview import preview
-from ctdbpy.alerts import receivers
+from ctdbpy.alerts.subject import STORE_URLS
 from ctdbpy.client.nodes import Cluster, active
 from ctdbpy.errors import ClientError, InvalidArgument
 from ctdbpy.nas import entries, store
@@ -32,9 +32,9 @@ from ctdbpy.nas.entries import (
     Value,
 )
 from ctdbpy.nas.kinds.account.model import NextId
-from ctdbpy.nas.planning import inspection
-from ctdbpy.servers.domain import steps
-from ctdbpy.servers.nfs import managed_exports
+from ctdbpy.nas.subject import LIST_LUNS
+from ctdbpy.servers.domain.subject import READ_MEMBERSHIP
+from ctdbpy.servers.nfs.subject import INSPECT_NFS
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,12 +81,8 @@ def dump(cluster: Cluster) -> NasText:
             for name in current.sections
             if name.lower() not in ("global", "homes", "printers", "print$") and not document.get(Share, name)
         ],
-        "exports": [each["path"] for each in change.run_here(cluster, managed_exports.inspect)["by_hand"]],
-        "targets": [
-            each["target"]
-            for each in change.run_here(cluster, inspection.list_luns)
-            if not each["is_managed"]
-        ],
+        "exports": [each["path"] for each in change.run_here(cluster, INSPECT_NFS)["by_hand"]],
+        "targets": [each["target"] for each in change.run_here(cluster, LIST_LUNS) if not each["is_managed"]],
     }
     warnings = [
         f"the {kind} that were made by hand are left out: {_enumerate(names)}"
@@ -188,13 +184,13 @@ def _store_urls(cluster: Cluster, file: NasFile, outcome: Outcome, *, is_dry_run
     removed = [each.identity for each in before if outcome.changes.get(each.key, each) is None]
     if not (urls := dict.fromkeys(removed, "") | file.urls):
         return []
-    changed = change.run_here(cluster, receivers.store, urls=urls, is_dry_run=is_dry_run)
+    changed = change.run_here(cluster, STORE_URLS, urls=urls, is_dry_run=is_dry_run)
     store.notify(cluster.connection, active(cluster.nodes()))
     return [f"change the URL of {e}" for e in before if e.identity in changed and e.identity in file.urls]
 
 
 def _domain_of(cluster: Cluster) -> Domain | None:
-    record = change.run_here(cluster, steps.read_record)
+    record = change.run_here(cluster, READ_MEMBERSHIP)
     if record is None or not record["is_complete"]:
         return None
     return Domain(record["realm"], record["name"], record["dns_servers"], record["registers_dns"])

@@ -12,8 +12,8 @@ from ctdbpy.client.nodes import connected
 from ctdbpy.client.presence import may_exist
 from ctdbpy.client.targets import nodes_of
 from ctdbpy.runtime.node_actions import run_on_nodes
-from ctdbpy.servers.nfs import holders
 from ctdbpy.servers.nfs.handover import database
+from ctdbpy.servers.nfs.subject import LIST_LOCK_HOLDERS
 from ctdbpy.wire.controls import Control
 
 
@@ -45,7 +45,7 @@ def collect(
         return [], []
     pnns = [pnn for pnn in connected(nodes_of(connection)) if node in (None, pnn)]
     alive = connection.controls(Control.PING, nodes=pnns, timeout_s=PEER_TIMEOUT_S)
-    results, errors = run_on_nodes(connection, alive, holders.list_, path=path)
+    results, errors = run_on_nodes(connection, alive, LIST_LOCK_HOLDERS, path=path)
     errors |= {pnn: "it does not answer" for pnn in pnns if pnn not in alive}
     found = [
         NfsClient(each["client"], each["version"], pnn, each["opens"], each["locks"], tuple(each["files"]))

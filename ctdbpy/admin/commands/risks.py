@@ -12,7 +12,7 @@ from ctdbpy.admin.commands.definition import Role, command
 from ctdbpy.client.nodes import Cluster, active
 from ctdbpy.client.risks import RiskFiles
 from ctdbpy.client.targets import require_active
-from ctdbpy.diagnosis import risks
+from ctdbpy.diagnosis.subject import COPY_MUTES, MUTE_RISKS, SURVEY_RISKS
 from ctdbpy.errors import InvalidArgument, NotFound
 from ctdbpy.runtime.node_actions import require_all, run_on_node, run_on_nodes
 
@@ -53,7 +53,7 @@ def list_(cluster: Cluster) -> StandingRisks:
 @command("Risks", Role.OPERATE, read_only=True)
 def check(cluster: Cluster) -> StandingRisks:
     """Have all nodes check for risks now. By themselves they do so after changes, and once an hour."""
-    require_all(run_on_nodes(cluster.connection, active(cluster.nodes()), risks.survey))
+    require_all(run_on_nodes(cluster.connection, active(cluster.nodes()), SURVEY_RISKS))
     return list_(cluster)
 
 
@@ -99,8 +99,8 @@ def _change(
             f"cannot {verb} {code!r} for {subject!r}: give one of {', '.join(map(repr, subjects))}"
         )
     subjects = subjects if subject is None else [subject]
-    run_on_node(connection, connection.pnn, risks.mute, code=code, subjects=subjects, reason=reason)
+    run_on_node(connection, connection.pnn, MUTE_RISKS, code=code, subjects=subjects, reason=reason)
     # A node that misses this catches up at its next health check.
-    run_on_nodes(connection, active(cluster.nodes()), risks.copy_mutes)
+    run_on_nodes(connection, active(cluster.nodes()), COPY_MUTES)
     named = ", ".join(repr(each) for each in subjects if each)
     return Done(f"{code} is {verb}d" + (f" for {named}" if named else ""))

@@ -12,7 +12,7 @@ from ctdbpy.admin.commands.access import describe_dry_run
 from ctdbpy.admin.commands.answers import Answer, Done
 from ctdbpy.admin.commands.definition import Role, command
 from ctdbpy.admin.commands.serving import find_serving_node, stale_warnings
-from ctdbpy.admin.nas import actions, share_rename, walks
+from ctdbpy.admin.nas import share_rename, walks
 from ctdbpy.admin.nas.change import (
     Changes,
     Current,
@@ -45,11 +45,22 @@ from ctdbpy.nas.entries import (
 )
 from ctdbpy.nas.kinds.share import lists
 from ctdbpy.nas.kinds.share.model import DEFAULT, HOMES, inherit_options, option_name
+from ctdbpy.nas.subject import (
+    ADOPT_SHARES,
+    LIST_DIRECTORIES,
+    LIST_GROUPS,
+    LIST_SHARE_PERMISSIONS,
+    READ_DOCUMENT,
+    REVIEW_REACH,
+    TAKE_SNAPSHOT,
+)
 from ctdbpy.runtime.node_actions import require_all, run_on_node, run_on_nodes
+from ctdbpy.servers.domain.subject import READ_MEMBERSHIP
 from ctdbpy.servers.facts.directories import normalize
 from ctdbpy.servers.facts.file_ids import ALGORITHMS, PARAMETER
 from ctdbpy.servers.facts.locations import direct_module
 from ctdbpy.servers.smb.smb_conf import SYNCED_WRITES, split_list
+from ctdbpy.servers.smb.subject import INSPECT_SAMBA, LIST_SHARES
 from ctdbpy.servers.storage import snapshot_schedule
 from ctdbpy.servers.storage.acls import Access
 
@@ -158,17 +169,17 @@ class HandlesSet(Answer):
 def list_(cluster: Cluster) -> SmbShares:
     """Show the SMB shares and their free space."""
     pnn, outage = find_serving_node(cluster.connection)
-    entries = run_on_node(cluster.connection, pnn, actions.LIST_SHARES, cached=bool(outage))
+    entries = run_on_node(cluster.connection, pnn, LIST_SHARES, cached=bool(outage))
     usages = measure(cluster, pnn, filter(None, map(_directory, entries)))
     document = Document()
     if not outage and any(each["is_managed"] for each in entries):
         with suppress(ClientError):  # The node may run an older release.
-            data = run_on_node(cluster.connection, pnn, actions.READ_DOCUMENT)
+            data = run_on_node(cluster.connection, pnn, READ_DOCUMENT)
             document = Document.from_data(data)
     permissions = {}
     if entries and not outage:
         with suppress(ClientError):
-            permissions = run_on_node(cluster.connection, pnn, actions.LIST_SHARE_PERMISSIONS)
+            permissions = run_on_node(cluster.connection, pnn, LIST_SHARE_PERMISSIONS)
     rows = []
     for each in sorted(entries, key=lambda each: each["share"].casefold()):
         usage = usages.get(_directory(each)) or _last_usage(each)
@@ -487,7 +498,7 @@ def adopt(cluster: Cluster, *, shares: tuple[str, ...] = (), all: bool = False) 
         raise InvalidArgument("cannot adopt: give shares, or --all")
     outcome = change(cluster, lambda _current: {}, scripts=[SAMBA], with_shares=True)
     outcome.require_success("cannot set up Samba")
-    found = run_here(cluster, actions.ADOPT_SHARES, names=list(shares) or None)
+    found = run_here(cluster, ADOPT_SHARES, names=list(shares) or None)
     if found["refused"]:
         outcome.warnings.insert(
             0, describe_left_out({repr(name): why for name, why in found["refused"].items()})
@@ -616,7 +627,7 @@ def rename(cluster: Cluster, *, share: str, name: str, if_revision: int | None =
 def snapshot(cluster: Cluster, *, share: str) -> Done:
     """Take a snapshot of a share now, beside those of its schedule."""
     name = read_current(cluster, with_shares=True).managed_share(share).name
-    return Done(f"{name!r} has a snapshot of {run_here(cluster, actions.TAKE_SNAPSHOT, share=name)}")
+    return Done(f"{name!r} has a snapshot of {run_here(cluster, TAKE_SNAPSHOT, share=name)}")
 
 
 @command("Shares", Role.ADMINISTER, read_only=True)
@@ -626,7 +637,7 @@ def directories(cluster: Cluster, *, prefix: str = "") -> Choices:
     Args:
         prefix: How their paths begin. Without it, the mount points of shared file systems are listed.
     """
-    found = run_here(cluster, actions.LIST_DIRECTORIES, prefix=prefix)
+    found = run_here(cluster, LIST_DIRECTORIES, prefix=prefix)
     return Choices(tuple(found))
 
 
@@ -637,7 +648,7 @@ def groups(cluster: Cluster, *, part: str = "") -> Choices:
     Args:
         part: A part of their names.
     """
-    found = run_here(cluster, actions.LIST_GROUPS, part=part)
+    found = run_here(cluster, LIST_GROUPS, part=part)
     return Choices(tuple(found))
 
 
@@ -742,12 +753,10 @@ def undo_setup(cluster: Cluster) -> Done:
     A single node whose Samba was taken over gets the present users and shares for its own Samba.
     """
     require_ready(cluster)
-    states = require_all(
-        run_on_nodes(cluster.connection, active(cluster.nodes()), actions.INSPECT_SAMBA)
-    ).values()
+    states = require_all(run_on_nodes(cluster.connection, active(cluster.nodes()), INSPECT_SAMBA)).values()
     is_alone = len(states) == 1 and not absent(cluster.nodes())
     imports = is_alone and (read_current(cluster).document.find(SambaSetup()) or SambaSetup()).imports
-    is_hosts_own = imports and run_here(cluster, actions.READ_MEMBERSHIP) is None
+    is_hosts_own = imports and run_here(cluster, READ_MEMBERSHIP) is None
     if not is_hosts_own and any(each["is_member"] and each["has_registry_globals"] for each in states):
         raise ClientError("cannot undo the set-up: the cluster is a member of a domain; leave it first")
     outcome = change(cluster, lambda _current: put(SambaSetup(is_on=False, imports=imports)))
@@ -763,7 +772,7 @@ def undo_setup(cluster: Cluster) -> Done:
 def _name_audience(cluster: Cluster, share: str, outcome: Outcome) -> None:
     """Say who gets the files that a new share's directory has already."""
     try:
-        audience, warnings = run_here(cluster, actions.REVIEW_REACH, share=share)
+        audience, warnings = run_here(cluster, REVIEW_REACH, share=share)
     except ClientError as error:
         outcome.warnings.append(f"it is not known who has access, see 'ctdbctl share access': {error}")
         return

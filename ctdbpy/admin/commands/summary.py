@@ -9,10 +9,10 @@ from typing import Final
 from ctdbpy.admin.commands.answers import Answer
 from ctdbpy.admin.commands.definition import Role, command
 from ctdbpy.client.nodes import Cluster
+from ctdbpy.nas.subject import READ_OVERVIEW
 from ctdbpy.runtime.node_actions import ask_nodes
 
 #: That of `nas.overview`. To import it would slow down the status.
-_ACTION: Final = "overview.read"
 _TIMEOUT_S: Final = 4.0
 
 
@@ -62,7 +62,9 @@ class Overview(Answer):
 def overview(cluster: Cluster) -> Overview:
     """Show this node's shares, exports and LUNs, their space, and its clients, also in an outage."""
     connection, pnn = cluster.connection, cluster.connection.pnn
-    results, errors = ask_nodes(connection, [pnn], _ACTION, {}, min(_TIMEOUT_S, connection.timeout_s))
+    results, errors = ask_nodes(
+        connection, [pnn], READ_OVERVIEW.name, {}, min(_TIMEOUT_S, connection.timeout_s)
+    )
     if errors:
         return Overview(error=errors[pnn])
     found = results[pnn]

@@ -12,7 +12,6 @@ from ctdbpy.admin.commands.access import dry_run_of
 from ctdbpy.admin.commands.answers import Answer, Done
 from ctdbpy.admin.commands.definition import Role, command
 from ctdbpy.admin.commands.serving import find_serving_node
-from ctdbpy.admin.nas import actions
 from ctdbpy.admin.nas.change import (
     Changes,
     Current,
@@ -32,6 +31,7 @@ from ctdbpy.nas.entries import SAMBA, Account, Export, SambaSetup, Share, select
 from ctdbpy.nas.kinds.account.model import USERS, Group, User
 from ctdbpy.nas.kinds.share import lists
 from ctdbpy.nas.kinds.share.model import HOMES, canonical
+from ctdbpy.nas.subject import LIST_ACCOUNTS, SET_PASSWORD
 from ctdbpy.runtime.node_actions import run_on_node
 from ctdbpy.servers.smb import passwords
 
@@ -131,7 +131,7 @@ def add(
     outcome.require_success(f"cannot add {new}")
     if password is not None:
         try:
-            run_here(cluster, actions.SET_PASSWORD, name=user, password=password)
+            run_here(cluster, SET_PASSWORD, name=user, password=password)
         except ClientError as error:
             raise ClientError(
                 f"{new} is added, but has no password; see 'ctdbctl user password': {error}"
@@ -202,7 +202,7 @@ def set_password(cluster: Cluster, *, user: str, password: str, if_revision: int
     Current(document).require_revision(found, if_revision)
     if not document.is_on(SambaSetup()):
         change(cluster, lambda _current: {}, scripts=[SAMBA]).require_success("cannot set up Samba")
-    run_here(cluster, actions.SET_PASSWORD, name=user, password=password)
+    run_here(cluster, SET_PASSWORD, name=user, password=password)
     if found.disabled:
         return Done(f"{found} has the new password, and stays disabled")
     return Done(f"{found} has the new password")
@@ -393,14 +393,14 @@ def _change_accounts(
 def _require_passwords(cluster: Cluster) -> None:
     """Refuse a change that Samba could not follow, as while the server of its `passdb backend` is away."""
     require_ready(cluster)
-    run_here(cluster, actions.LIST_ACCOUNTS)
+    run_here(cluster, LIST_ACCOUNTS)
 
 
 def _read_accounts(cluster: Cluster) -> tuple[Document, dict[str, bool]]:
     pnn, outage = find_serving_node(cluster.connection)
     if outage:
         raise ClientError(f"cannot list users and groups: {outage}")
-    data, logins = run_on_node(cluster.connection, pnn, actions.LIST_ACCOUNTS)
+    data, logins = run_on_node(cluster.connection, pnn, LIST_ACCOUNTS)
     return Document.from_data(data), logins
 
 

@@ -16,8 +16,8 @@ from ctdbpy.client.nodes import Cluster, connected
 from ctdbpy.config import facts
 from ctdbpy.errors import ClientError
 from ctdbpy.runtime.node_actions import run_on_nodes
-from ctdbpy.system import settings
 from ctdbpy.system.settings import Change, verb_for
+from ctdbpy.system.subject import SET_UNPRIVILEGED_VALUE, SET_VALUE, UNSET_UNPRIVILEGED_VALUE, UNSET_VALUE
 from ctdbpy.wire.constants import NodeFlag
 
 
@@ -86,9 +86,9 @@ def _ask(
 
     def run(pnns: Collection[int], *, is_privileged: bool) -> tuple[dict[int, Change], dict[int, str]]:
         if value is None:
-            unset = settings.unset_value if is_privileged else settings.unset_unprivileged_value
+            unset = UNSET_VALUE if is_privileged else UNSET_UNPRIVILEGED_VALUE
             return run_on_nodes(connection, pnns, unset, name=name, dry_run=dry_run)
-        set_ = settings.set_value if is_privileged else settings.set_unprivileged_value
+        set_ = SET_VALUE if is_privileged else SET_UNPRIVILEGED_VALUE
         return run_on_nodes(connection, pnns, set_, name=name, value=value, dry_run=dry_run)
 
     changes, errors = run(nodes, is_privileged=True)

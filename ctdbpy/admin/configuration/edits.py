@@ -15,12 +15,12 @@ from ctdbpy.config.yaml.text_edits import with_items
 from ctdbpy.config.yaml.writer import format_address, format_node
 from ctdbpy.errors import ClientError
 from ctdbpy.runtime.node_actions import run_on_node
-from ctdbpy.system import host
+from ctdbpy.system.subject import READ_CLUSTER_FILE
 
 
 def read_file(cluster: Cluster) -> ClusterFile:
     """The cluster file of the node that is asked. Raises ClientError and ConfigError."""
-    found = run_on_node(cluster.connection, cluster.connection.pnn, host.read_cluster_file)
+    found = run_on_node(cluster.connection, cluster.connection.pnn, READ_CLUSTER_FILE)
     if found["text"] is None:
         raise ClientError(
             f"cannot change '{found['path']}': this cluster uses upstream's files; "

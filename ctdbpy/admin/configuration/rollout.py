@@ -40,8 +40,8 @@ from ctdbpy.core.quorum import Quorum, QuorumRule
 from ctdbpy.diagnosis.configuration.comparison import request_reports, with_file_name
 from ctdbpy.errors import ClientError
 from ctdbpy.runtime.node_actions import run_on_nodes
-from ctdbpy.system import host
 from ctdbpy.system.ssh import Host
+from ctdbpy.system.subject import LIST_INTERFACES
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.extensions import NEEDS_ADMINISTRATOR, ConfigurationAction, ConfigurationRequest
@@ -314,7 +314,7 @@ def _network_warnings(cluster: Cluster, new_file: ClusterFile, changed: _Changes
     names = {name for each in changed.values() for name, _before, after in each if after}
     if not (added := [each for each in new_file.addresses if facts.ADDRESS + each.address in names]):
         return
-    found, _errors = run_on_nodes(cluster.connection, changed, host.interfaces)
+    found, _errors = run_on_nodes(cluster.connection, changed, LIST_INTERFACES)
     for address in added:
         ip = ip_address(address.address)
         for pnn, name in product(filter(address.is_for, found), address.interfaces):

@@ -45,7 +45,7 @@ from ctdbpy.servers.api.records import (
     SharedCertificate,
     parse_grants,
 )
-from ctdbpy.system.host import names_and_addresses
+from ctdbpy.system.subject import READ_NAMES
 from ctdbpy.wire.constants import DbFlag, NodeFlag
 
 AUDIT_LOG: Final = "/var/log/ctdb/api-audit.log"
@@ -174,7 +174,7 @@ def cluster_names(cluster: Cluster, nodes: Sequence[int] | None = None) -> list[
     """
     if nodes is None:
         nodes = [node.pnn for node in cluster.nodes() if not node.flags & NodeFlag.DELETED]
-    results, errors = run_on_nodes(cluster.connection, nodes, names_and_addresses)
+    results, errors = run_on_nodes(cluster.connection, nodes, READ_NAMES)
     for pnn, error in errors.items():
         raise ClientError(f"cannot find the names of node {pnn}: {error}; give the names of the web UI")
     names = [name for each in results.values() for name in each]

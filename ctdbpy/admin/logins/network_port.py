@@ -24,7 +24,8 @@ from ctdbpy.runtime.node_actions import run_on_node, run_on_nodes
 from ctdbpy.servers.api import api_server
 from ctdbpy.servers.api.api_database import PORT_KEY, PortSetting, parse_port_setting, read_local_copy
 from ctdbpy.servers.api.records import CertificateAuthority, Grant, parse_ca
-from ctdbpy.system.host import names_and_addresses
+from ctdbpy.servers.api.subject import LIST_ENDPOINTS, START_TIMEOUT_S
+from ctdbpy.system.subject import READ_NAMES
 from ctdbpy.waiting import attempts
 
 LOGIN_DAYS: Final = 365
@@ -74,7 +75,7 @@ def plan_opening(cluster: Cluster) -> Opening:
     require_active(connection, "open the web UI")
     hosts = [each.address for each in addresses.list_(cluster).addresses]
     if not hosts:
-        hosts = [each.lower() for each in run_on_node(connection, connection.pnn, names_and_addresses)]
+        hosts = [each.lower() for each in run_on_node(connection, connection.pnn, READ_NAMES)]
     old_ca = parse_ca(read_local_copy(connection), for_browsers=True)
     if old_ca is not None and (covered := _covered(old_ca, hosts)):
         return Opening(covered, old_ca, replaces_ca=False)
@@ -123,7 +124,7 @@ def wait_until_open(cluster: Cluster, port: int) -> NodeResults:
 
     nodes = cluster.nodes()
     cluster.progress(f"the nodes listen on port {port}")
-    found, errors = _watch(cluster, active(nodes), is_open, api_server.START_TIMEOUT_S)
+    found, errors = _watch(cluster, active(nodes), is_open, START_TIMEOUT_S)
     reason = f"it does not listen on port {port}; see 'journalctl -u {api_server.UNIT}' there"
     failed = {pnn: reason for pnn, listening in found.items() if not is_open(listening)}
     errors |= dict.fromkeys(absent(nodes), "it is out of service, and opens the port when it returns")
@@ -164,9 +165,7 @@ def _watch(
     waiting = list(nodes)
     # Poll, because a server tells nobody when it has read the setting.
     for _ in attempts(_POLL_INTERVAL_S, timeout_s):
-        results, new_errors = run_on_nodes(
-            cluster.connection, waiting, api_server.endpoints, runs_job=not found
-        )
+        results, new_errors = run_on_nodes(cluster.connection, waiting, LIST_ENDPOINTS, runs_job=not found)
         found.update(results)
         errors.update(new_errors)
         waiting = [pnn for pnn, listening in results.items() if not is_done(listening)]

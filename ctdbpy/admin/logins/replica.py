@@ -15,7 +15,8 @@ from ctdbpy.client.connection import Connection, answer_of
 from ctdbpy.client.nodes import Cluster, active, connected
 from ctdbpy.client.presence import Unreadable
 from ctdbpy.runtime.node_actions import run_on_nodes
-from ctdbpy.servers.api.api_database import DATABASE, GRANT_PREFIX, export_grants, read_local_copy
+from ctdbpy.servers.api.api_database import DATABASE, GRANT_PREFIX, read_local_copy
+from ctdbpy.servers.api.subject import EXPORT_LOGINS
 from ctdbpy.wire.codecs import U64
 from ctdbpy.wire.constants import NodeFlag, RecoveryMode
 from ctdbpy.wire.controls import Control
@@ -60,7 +61,7 @@ def update_replica(connection: Connection, previous: Replica) -> Replica:
     is_unchanged = max(seqnums) == newest.seqnum if seqnums else previous.is_current
     if is_unchanged:
         return replace(newest, is_current=True)
-    results, errors = run_on_nodes(connection, sources, export_grants)
+    results, errors = run_on_nodes(connection, sources, EXPORT_LOGINS)
     if errors:
         return newest
     cas = {key: value for key, value in local.records.items() if not key.startswith(GRANT_PREFIX)}

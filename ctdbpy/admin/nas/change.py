@@ -13,7 +13,6 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final, ParamSpec, TypeVar
 
-from ctdbpy.admin.nas import actions
 from ctdbpy.client.names import format_pnns
 from ctdbpy.client.nodes import Cluster, active
 from ctdbpy.client.quorum import profiles_of
@@ -25,7 +24,16 @@ from ctdbpy.nas.document import Document
 from ctdbpy.nas.entries import Share, Value, decode_changes
 from ctdbpy.nas.kinds.account.model import USERS, Account, Group, User
 from ctdbpy.nas.planning import planner
-from ctdbpy.runtime.actions import Action
+from ctdbpy.nas.subject import (
+    COMMIT,
+    IS_READABLE,
+    PLAN_CHANGE,
+    READ_SHARES,
+    READ_STORED,
+    SALVAGE,
+    WAIT_FOR_NODES,
+)
+from ctdbpy.runtime.declarations import Action
 from ctdbpy.runtime.node_actions import run_on_nodes
 from ctdbpy.wire.profiles import PLANNED_CHANGES
 
@@ -149,11 +157,11 @@ def read(
 ) -> Current:
     """The document as this node has it. For the keys, see `inspection.read_shares`. Raises ClientError."""
     if not with_shares:
-        data = run_here(cluster, actions.READ)
+        data = run_here(cluster, READ_STORED)
         return Current(Document.from_data(data))
     found = run_here(
         cluster,
-        actions.READ_SHARES,
+        READ_SHARES,
         keep=list(keep),
         keep_further=list(keep_further),
         is_dry_run=is_dry_run,
@@ -236,13 +244,13 @@ def require_ready(cluster: Cluster) -> None:
 
 def replace_if_unreadable(cluster: Cluster) -> None:
     """Salvage the desired state if no node can read it. Raises ClientError."""
-    if run_here(cluster, actions.IS_READABLE):
+    if run_here(cluster, IS_READABLE):
         return
-    answers, errors = run_on_nodes(cluster.connection, active(cluster.nodes()), actions.IS_READABLE)
+    answers, errors = run_on_nodes(cluster.connection, active(cluster.nodes()), IS_READABLE)
     if others := [*errors, *(pnn for pnn, is_readable in answers.items() if is_readable)]:
         why = f"node {others[0]} may have a good copy, which repairs this one; retry in a minute"
         raise ClientError(f"cannot replace the desired state: {why}")
-    run_here(cluster, actions.SALVAGE)
+    run_here(cluster, SALVAGE)
 
 
 def run_here(cluster: Cluster, action: Action[_P, _R], /, *args: _P.args, **kwargs: _P.kwargs) -> _R:
@@ -278,7 +286,7 @@ def _plan(
     cluster.progress("all nodes have checked the change")
     result = run_here(
         cluster,
-        actions.PLAN,
+        PLAN_CHANGE,
         changes=entries.encode_changes(changes),
         scripts=sorted(scripts),
         is_strict=is_strict,
@@ -297,7 +305,7 @@ def _commit(
     try:
         result = run_here(
             cluster,
-            actions.COMMIT,
+            COMMIT,
             changes=entries.encode_changes(outcome.changes),
             expected=expected,
             used_ids=planned["used_ids"],
@@ -319,7 +327,7 @@ def watch(cluster: Cluster, revision: int, outcome: Outcome) -> None:
     cluster.progress("all nodes have applied the change")
     while time.monotonic() < deadline_s:
         try:
-            found = run_here(cluster, actions.WAIT, revision=revision)
+            found = run_here(cluster, WAIT_FOR_NODES, revision=revision)
         except ClientError as error:
             why = str(error)
             try:
@@ -341,7 +349,7 @@ def watch(cluster: Cluster, revision: int, outcome: Outcome) -> None:
 
 def _wait_for_other(cluster: Cluster, revision: int, deadline_s: float) -> None:
     cluster.progress("an earlier change has settled")
-    waits_for = run_here(cluster, actions.WAIT, revision=revision)["waits_for"]
+    waits_for = run_here(cluster, WAIT_FOR_NODES, revision=revision)["waits_for"]
     if time.monotonic() > deadline_s:
         raise ClientError(
             f"cannot commit, nothing was changed: node {format_pnns(waits_for or [cluster.connection.pnn])} "

@@ -17,13 +17,28 @@ from ctdbpy.admin.nas import change
 from ctdbpy.client.connection import TimeUp
 from ctdbpy.client.nodes import Cluster, absent, active, connected
 from ctdbpy.errors import ClientError
-from ctdbpy.nas.domain import completion
 from ctdbpy.nas.entries import WINBIND, SambaSetup, Service, select
-from ctdbpy.runtime.actions import Action
+from ctdbpy.nas.subject import FINISH_MEMBERSHIP
+from ctdbpy.runtime.declarations import Action
 from ctdbpy.runtime.node_actions import require_all, run_on_node, run_on_nodes
 from ctdbpy.servers.domain import follower, health, steps
 from ctdbpy.servers.domain.ads import Login
 from ctdbpy.servers.domain.membership import Membership, completed, dns_name
+from ctdbpy.servers.domain.subject import (
+    CHECK_HOST,
+    CHECK_MEMBERSHIP,
+    DISCOVER_DOMAIN,
+    FOLLOW_MEMBERSHIP,
+    FREE_NAME,
+    HAS_ACCOUNT,
+    JOIN_DOMAIN,
+    LEAVE_DOMAIN,
+    PLAN_SETTINGS,
+    RECONNECT_WINBIND,
+    REGISTER_NAME,
+    REPLACE_MEMBERSHIP,
+    STORE_SETTINGS,
+)
 
 _P = ParamSpec("_P")
 _R = TypeVar("_R")
@@ -49,7 +64,7 @@ class MembershipChange:
         if cluster.connection.pnn in self._stopped:
             raise ClientError("cannot change the domain membership: this node is stopped or banned")
         self.notes = [f"node {pnn} follows when it is back" for pnn in absent(nodes)]
-        self.record = self._run_here(completion.finish)
+        self.record = self._run_here(FINISH_MEMBERSHIP)
 
     def join(self, record: Membership, ou: str) -> None:
         """Join, and fill in `record`. Samba is not touched before the domain has the account."""
@@ -64,7 +79,7 @@ class MembershipChange:
             discoveries = self._discover(record)
             discovery = discoveries[self._cluster.connection.pnn]
             record["workgroup"] = discovery["workgroup"]
-            had_account = self._run_here(steps.has_account, record=record, login=self._login)
+            had_account = self._run_here(HAS_ACCOUNT, record=record, login=self._login)
             addresses, in_dns = health.public_addresses(self._cluster.connection), discovery["addresses"]
             is_ours = set(in_dns) & set(addresses) or any(each["is_local"] for each in discoveries.values())
             if in_dns and not is_ours and (had_account or record["registers_dns"]):
@@ -72,20 +87,20 @@ class MembershipChange:
                     f"{dns_name(record)} is another computer, at {in_dns[0]}; "
                     "choose another name, or delete that one from DNS"
                 )
-            record["replaced"] = self._run_here(steps.plan_settings, record=record)
+            record["replaced"] = self._run_here(PLAN_SETTINGS, record=record)
             self._store(record)
             self._cluster.progress("the domain has the computer account")
-            self._run_here(steps.join, record=record, login=self._login, ou=ou)
+            self._run_here(JOIN_DOMAIN, record=record, login=self._login, ou=ou)
             if had_account:
                 self.notes.append(f"the existing computer account {record['name']} has a new password")
-            self._run_here(steps.store_settings, record=record, is_member=True)
+            self._run_here(STORE_SETTINGS, record=record, is_member=True)
             if failure := self._start_servers():
                 self.notes.clear()
                 if not had_account:
                     self._delete_account(record)
                 raise ClientError("; ".join([failure, *self.notes]))
         try:
-            self._retry("domain users can log in on all nodes", lambda: self._run_on_all(steps.check))
+            self._retry("domain users can log in on all nodes", lambda: self._run_on_all(CHECK_MEMBERSHIP))
             self._register(record)
         except ClientError as error:
             raise ClientError(f"the cluster has joined {record['realm']}, but: {error}") from None
@@ -95,18 +110,18 @@ class MembershipChange:
         old = self.record
         try:
             self._discover(record)
-            self._run_here(steps.has_account, record=record, login=self._login)
-            self._run_here(steps.join, record=record, login=self._login, ou=ou)
+            self._run_here(HAS_ACCOUNT, record=record, login=self._login)
+            self._run_here(JOIN_DOMAIN, record=record, login=self._login, ou=ou)
         except ClientError as error:
             self._store(old)
-            run_on_nodes(self._cluster.connection, self._nodes, steps.follow)
+            run_on_nodes(self._cluster.connection, self._nodes, FOLLOW_MEMBERSHIP)
             raise ClientError(f"cannot join {record['realm']} again: {error}") from None
-        self._run_on_all(steps.reconnect)
+        self._run_on_all(RECONNECT_WINBIND)
         try:
             self._register(record)
         except ClientError as error:
             self.notes.append(f"DNS was not updated: {error}")
-        self._retry("domain users can log in on all nodes", lambda: self._run_on_all(steps.check))
+        self._retry("domain users can log in on all nodes", lambda: self._run_on_all(CHECK_MEMBERSHIP))
 
     def leave(self, record: Membership, *, force: bool) -> None:
         """Remove the cluster from the domain, unless `force`. Then remove the domain from the nodes."""
@@ -115,7 +130,7 @@ class MembershipChange:
             if not force:
                 if not record["is_complete"]:  # The account of that name may be another computer's.
                     raise ClientError(INCOMPLETE)
-                self._run_here(steps.has_account, record=record, login=self._login)
+                self._run_here(HAS_ACCOUNT, record=record, login=self._login)
             # This commits the leave. The leader stops registering the name.
             self._store({**completed(record), "is_complete": False, "process": self._process})
             if not force:
@@ -139,9 +154,9 @@ class MembershipChange:
 
     def _discover(self, record: Membership) -> dict[int, steps.Discovery]:
         self._cluster.progress("packages, DNS and clocks are checked")
-        self._run_on_all(steps.check_host, name=record["name"], is_member=self.record is not None)
+        self._run_on_all(CHECK_HOST, name=record["name"], is_member=self.record is not None)
         self._store(record)
-        return self._run_on_all(steps.discover, record=record)
+        return self._run_on_all(DISCOVER_DOMAIN, record=record)
 
     def _start_servers(self) -> str:
         """Commit the join. Returns why it has failed, or ""."""
@@ -164,7 +179,7 @@ class MembershipChange:
             self._set_addresses(record, addresses)
             return
         with suppress(ClientError):  # The user may lack the right, and the cause may be another one.
-            self._run_here(steps.free_name, record=record, login=self._login)
+            self._run_here(FREE_NAME, record=record, login=self._login)
         try:
             self._retry("DNS has the public addresses", lambda: self._set_addresses(record, addresses))
         except ClientError as error:
@@ -182,18 +197,18 @@ class MembershipChange:
             self.notes.append(f"delete {dns_name(record)} from DNS ({error})")
 
     def _set_addresses(self, record: Membership, addresses: list[str]) -> None:
-        self._run_here(steps.register, record=record, addresses=addresses)
+        self._run_here(REGISTER_NAME, record=record, addresses=addresses)
 
     def _delete_account(self, record: Membership) -> None:
         try:
-            exists = self._run_here(steps.has_account, record=record, login=self._login)
-            if exists and not self._run_here(steps.leave, record=record, login=self._login):
+            exists = self._run_here(HAS_ACCOUNT, record=record, login=self._login)
+            if exists and not self._run_here(LEAVE_DOMAIN, record=record, login=self._login):
                 self.notes.append(f"the computer {record['name']} is only disabled: delete it in the domain")
         except ClientError as error:
             self.notes.append(f"delete the computer {record['name']} in the domain ({error})")
 
     def _store(self, record: Membership | None) -> None:
-        self._run_here(steps.replace_record, old=self.record, new=record)
+        self._run_here(REPLACE_MEMBERSHIP, old=self.record, new=record)
         self.record = record.copy() if record else None
 
     @contextmanager
@@ -204,7 +219,7 @@ class MembershipChange:
                 yield
             finally:
                 if self.record and self.record.get("process") == self._process:
-                    self.record = self._run_here(completion.finish, own=self._process)
+                    self.record = self._run_here(FINISH_MEMBERSHIP, own=self._process)
         except ClientError as error:
             raise ClientError(f"{what}: {error}") from None
         except KeyboardInterrupt:

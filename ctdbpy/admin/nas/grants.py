@@ -8,7 +8,7 @@ from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Self
 
-from ctdbpy.admin.nas import actions, walks
+from ctdbpy.admin.nas import walks
 from ctdbpy.admin.nas.change import Outcome, run_here
 from ctdbpy.admin.nas.preview import Preview, describe_effects, preview
 from ctdbpy.client.nodes import Cluster
@@ -17,6 +17,7 @@ from ctdbpy.nas.access.model.effects import Effect, Goal, Paths
 from ctdbpy.nas.entries import Share
 from ctdbpy.nas.grants.messages import Grant, Walk, goals_of
 from ctdbpy.nas.kinds.share import identities
+from ctdbpy.nas.subject import DESCRIBE_REACH, RESOLVE_GRANTEE
 from ctdbpy.runtime import typed_json
 from ctdbpy.servers.facts.domain_accounts import KnownAccounts
 from ctdbpy.servers.storage.acls import Access, Account
@@ -50,7 +51,7 @@ class GrantRequest:
     @classmethod
     def resolve(cls, cluster: Cluster, share: str, name: str, access: Access | None) -> Self:
         """access: None revokes it. Raises UnknownAccount."""
-        found = run_here(cluster, actions.RESOLVE_GRANTEE, name=name, takes_id=access is None, share=share)
+        found = run_here(cluster, RESOLVE_GRANTEE, name=name, takes_id=access is None, share=share)
         if found["why_unknown"]:
             raise UnknownAccount(found["why_unknown"], is_certain=found["is_certain"])
         account, *aliases = typed_json.decoder(list[Account])(found["accounts"])
@@ -170,7 +171,7 @@ class GrantRequest:
 def describe_reach(cluster: Cluster, share: str) -> list[str]:
     """A note that says who can reach a share now. There is none if the node cannot tell."""
     try:
-        return [run_here(cluster, actions.DESCRIBE_REACH, share=share)]
+        return [run_here(cluster, DESCRIBE_REACH, share=share)]
     except ClientError:
         return []
 

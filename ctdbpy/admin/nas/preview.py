@@ -8,13 +8,13 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
-from ctdbpy.admin.nas import actions
 from ctdbpy.admin.nas.change import Outcome, run_here
 from ctdbpy.client.nodes import Cluster, active
 from ctdbpy.nas import entries
 from ctdbpy.nas.access.model.decisions import Right, Verdict
 from ctdbpy.nas.access.model.effects import Effect, Goal, Miss, Paths, Report
 from ctdbpy.nas.grants.messages import Cursor, Grant, Loser, PreviewBatch, Proposal
+from ctdbpy.nas.subject import DISCONNECT_USERS, PREVIEW_ACCESS
 from ctdbpy.runtime import typed_json
 from ctdbpy.runtime.node_actions import run_on_nodes
 
@@ -93,7 +93,7 @@ def preview(
     while cursor is not None and not result.obstacles:
         cluster.progress(f"all files are checked ({result.files:,} so far)")
         data = run_here(
-            cluster, actions.PREVIEW, proposal=typed_json.encode(proposal), cursor=typed_json.encode(cursor)
+            cluster, PREVIEW_ACCESS, proposal=typed_json.encode(proposal), cursor=typed_json.encode(cursor)
         )
         batch = typed_json.decoder(PreviewBatch)(data)
         result.add(batch)
@@ -106,7 +106,7 @@ def disconnect_losers(cluster: Cluster, found: Preview, outcome: Outcome) -> Non
     losers = typed_json.encode(list(found.losers))
     if losers:
         nodes = active(cluster.nodes())
-        _, errors = run_on_nodes(cluster.connection, nodes, actions.DISCONNECT, losers=losers)
+        _, errors = run_on_nodes(cluster.connection, nodes, DISCONNECT_USERS, losers=losers)
         for pnn, error in errors.items():
             outcome.warnings.append(f"clients of node {pnn} may keep the files that they have open: {error}")
 

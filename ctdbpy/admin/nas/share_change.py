@@ -7,7 +7,6 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Final
 
-from ctdbpy.admin.nas import actions
 from ctdbpy.admin.nas.change import Changes, Current, Outcome, change, put, require_ready, run_here
 from ctdbpy.admin.nas.grants import GrantRequest, UnknownAccount
 from ctdbpy.admin.nas.preview import Preview, disconnect_losers, preview
@@ -21,6 +20,7 @@ from ctdbpy.nas.entries import SAMBA, Share, select
 from ctdbpy.nas.grants.messages import goals_of
 from ctdbpy.nas.kinds.share import identities, lists
 from ctdbpy.nas.kinds.share.planning import needs_grant
+from ctdbpy.nas.subject import FIND_GUEST
 from ctdbpy.servers.facts.domain_accounts import KnownAccounts
 from ctdbpy.servers.storage.acls import Access
 
@@ -155,7 +155,7 @@ class ShareChange:
         return outcome
 
     def _resolve_guests(self) -> None:
-        name, self._are_guests_mapped = run_here(self.cluster, actions.FIND_GUEST)
+        name, self._are_guests_mapped = run_here(self.cluster, FIND_GUEST)
         self._guests = GrantRequest.resolve(self.cluster, self.name, name, Access.MODIFY)
         self._guests.is_for_guests = True
 

@@ -8,12 +8,13 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from ctdbpy.admin.nas import actions, walks
+from ctdbpy.admin.nas import walks
 from ctdbpy.admin.nas.change import Changes, Current, Outcome, change, drop, put, run_here
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.errors import ClientError, InvalidArgument
 from ctdbpy.nas.entries import Continuous, Share
 from ctdbpy.nas.kinds.share.model import HOMES, canonical, check_share_name
+from ctdbpy.nas.subject import COPY_SHARE_PERMISSIONS
 
 
 def rename(cluster: Cluster, old_name: str, new_name: str, if_revision: int | None) -> Outcome:
@@ -61,7 +62,7 @@ def _add_copy(cluster: Cluster, old_name: str, new_name: str, if_revision: int |
         planned.changes = put(_renamed(old, new_name))
         planned.steps, planned.directory_notes = {}, []
         planned.warnings = [each for each in planned.warnings if "share grant" not in each]
-        run_here(cluster, actions.COPY_SHARE_PERMISSIONS, source=old.name, target=new_name)
+        run_here(cluster, COPY_SHARE_PERMISSIONS, source=old.name, target=new_name)
 
     keep = [Share.key_for(old_name)]
     return change(cluster, edit, with_shares=True, keep=keep, is_strict=False, review=review)

@@ -12,6 +12,7 @@ from ctdbpy.config.parsing.values import InvalidValue
 from ctdbpy.errors import ClientError, InvalidArgument
 from ctdbpy.runtime.node_actions import run_on_node
 from ctdbpy.servers.storage import space
+from ctdbpy.servers.storage.subject import MEASURE_SPACE
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,7 +34,7 @@ def measure(cluster: Cluster, pnn: int, directories: Iterable[str]) -> dict[str,
     """The usage by directory. A file system that hangs gives errors in the result, not an exception."""
     paths = sorted(set(directories))
     try:
-        results = run_on_node(cluster.connection, pnn, space.measure, paths=paths) if paths else []
+        results = run_on_node(cluster.connection, pnn, MEASURE_SPACE, paths=paths) if paths else []
     except ClientError as error:
         return dict.fromkeys(paths, Usage(error=f"free space is unknown: {error}"))
     return {path: _to_usage(each) for path, each in zip(paths, results, strict=True)}

@@ -7,11 +7,11 @@ import time
 from contextlib import suppress
 from typing import Final
 
-from ctdbpy.admin.nas import actions
 from ctdbpy.admin.nas.change import run_here
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.errors import ClientError
 from ctdbpy.nas.grants.messages import Stage, Walk, WalkState
+from ctdbpy.nas.subject import FOLLOW_WALK, LIST_UNFINISHED_WALKS
 from ctdbpy.runtime import typed_json
 from ctdbpy.waiting import attempts
 
@@ -34,7 +34,7 @@ def wait_for(cluster: Cluster, begun: Walk) -> Walk:
 
 def describe_unfinished(cluster: Cluster, share: str) -> str:
     """A sentence about the walks of a share that have not ended, or "". Raises ClientError."""
-    found = run_here(cluster, actions.LIST_UNFINISHED_WALKS, share=share)
+    found = run_here(cluster, LIST_UNFINISHED_WALKS, share=share)
     names = ", ".join(map(repr, found))
     return f"the grant or revoke for {names} has not reached all its files" if names else ""
 
@@ -63,7 +63,7 @@ def _read_state(cluster: Cluster, walk_id: str) -> WalkState:
     """It retries, because the database cannot be read during a recovery."""
 
     def read() -> WalkState:
-        return typed_json.decoder(WalkState)(run_here(cluster, actions.FOLLOW_WALK, walk_id=walk_id))
+        return typed_json.decoder(WalkState)(run_here(cluster, FOLLOW_WALK, walk_id=walk_id))
 
     for _ in attempts(_RETRY_S, cluster.limit_s):
         with suppress(ClientError):

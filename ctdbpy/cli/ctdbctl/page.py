@@ -19,7 +19,8 @@ from ctdbpy.cli.ctdbctl.framework.session import Session, print_note
 from ctdbpy.client.tasks import until_one_ends
 from ctdbpy.errors import ClientError, ServiceError
 from ctdbpy.runtime import commands
-from ctdbpy.servers.api.api_server import PAGE_SOCKET, START_TIMEOUT_S, UNIT
+from ctdbpy.servers.api.api_server import PAGE_SOCKET, UNIT
+from ctdbpy.servers.api.subject import START_TIMEOUT_S
 from ctdbpy.waiting import attempts
 
 if TYPE_CHECKING:

@@ -21,6 +21,7 @@ from ctdbpy.diagnosis.checks.network import diagnose_port
 from ctdbpy.diagnosis.checks.peers import Clocks, clock_ahead_s
 from ctdbpy.diagnosis.checks.registry import Scope, check, run_checks
 from ctdbpy.diagnosis.health import older_releases
+from ctdbpy.nas.subject import FIND_OPENED_FOLDERS
 from ctdbpy.runtime.node_actions import ask_nodes
 from ctdbpy.wire.constants import UNKNOWN_PNN, NodeFlag
 from ctdbpy.wire.controls import Control, decode_reply
@@ -122,7 +123,7 @@ def _check_opened_folders(cluster: NodeReports) -> Iterator[Finding]:
     if cluster.is_file:
         return
     connection = cluster.connection
-    results, errors = ask_nodes(connection, [connection.pnn], "opened_folders.find", {}, _SEARCH_TIMEOUT_S)
+    results, errors = ask_nodes(connection, [connection.pnn], FIND_OPENED_FOLDERS.name, {}, _SEARCH_TIMEOUT_S)
     if errors and _serves_smb(connection):
         yield finding(codes.FOLDERS_NOT_SEARCHED(error=errors[connection.pnn]))
     for found in results.values():

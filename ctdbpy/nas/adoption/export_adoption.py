@@ -20,8 +20,8 @@ from ctdbpy.nas.core.refusal import EntryError
 from ctdbpy.nas.document import Document
 from ctdbpy.nas.entries import NFS, Export, Fields, Service, Value
 from ctdbpy.nas.kinds.export.planning import FSALS
-from ctdbpy.runtime.actions import action
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.nas.subject import DESCRIBE_EXPORTS, FIND_EXPORT_OBSTACLES
+from ctdbpy.runtime.node import Node
 from ctdbpy.runtime.node_actions import require_all, run_on_nodes
 from ctdbpy.servers.facts.nfs_servers import ConfiguredExport
 from ctdbpy.servers.nfs import host_names
@@ -62,13 +62,12 @@ class _Candidates:
         self.used_ids.append(self.stored.pop(key, {}).get("id", 0))
 
 
-@action("export_adoption.surroundings", script=NFS)
-def surroundings(event: ScriptEvent, *, names: list[str]) -> Surroundings:
+def surroundings(node: Node, *, names: list[str]) -> Surroundings:
     """Describe this node, and resolve these host names."""
     with ThreadPoolExecutor(_LOOKUPS_AT_ONCE) as pool:
         addresses = dict(zip(names, pool.map(host_names.resolve, names), strict=True))
     mount_points = list(mounts.read_mounts())
-    server = configured_server(event)
+    server = configured_server(node)
     fsals = server.fsal_libraries if isinstance(server, Ganesha) else {}
     return Surroundings(
         is_ganesha=isinstance(server, Ganesha),
@@ -78,37 +77,34 @@ def surroundings(event: ScriptEvent, *, names: list[str]) -> Surroundings:
     )
 
 
-@action("export_adoption.describe", script=NFS, needs_trust=False)
-def describe(event: ScriptEvent, *, path: str) -> tuple[dict[str, Fields], list[int]] | None:
+def describe(node: Node, *, path: str) -> tuple[dict[str, Fields], list[int]] | None:
     """The entries as this node has them, and the ids of its other exports. None if it serves no NFS.
 
     path: "" for all. Release 0.4 calls and answers this, too.
     """
-    if not event.is_enabled(NFS):
+    if not node.is_enabled(NFS):
         return None
-    found = _read(configured_server(event), path)
+    found = _read(configured_server(node), path)
     return found.stored, found.used_ids
 
 
-@action("export_adoption.obstacles", script=NFS, needs_trust=False)
-def obstacles(event: ScriptEvent, *, path: str) -> dict[str, str]:
+def obstacles(node: Node, *, path: str) -> dict[str, str]:
     """By path, why `describe` leaves an export out."""
-    if not event.is_enabled(NFS):
+    if not node.is_enabled(NFS):
         return {}
-    return _read(configured_server(event), path).obstacles
+    return _read(configured_server(node), path).obstacles
 
 
-@action("export_adoption.commit", script=NFS)
-def commit(event: ScriptEvent, *, path: str) -> tuple[int, list[str], dict[str, str]]:
+def commit(node: Node, *, path: str) -> tuple[int, list[str], dict[str, str]]:
     """Adopt exports. Returns the revision, their paths, and by path why others stay as they are.
 
     path: "" for all.
     """
-    with store.connect(event) as connection:
+    with store.connect(node) as connection:
         nodes = active(Cluster(connection).nodes())
-        answers = require_all(run_on_nodes(connection, nodes, describe, path=path))
+        answers = require_all(run_on_nodes(connection, nodes, DESCRIBE_EXPORTS, path=path))
         # A node of release 0.4 lacks this action. With an obstacle, it has refused the first one.
-        reasons, _errors = run_on_nodes(connection, nodes, obstacles, path=path)
+        reasons, _errors = run_on_nodes(connection, nodes, FIND_EXPORT_OBSTACLES, path=path)
     serving = {pnn: answer for pnn, answer in answers.items() if answer}
     found = _agree(serving)
     for each in reasons.values():
@@ -116,7 +112,7 @@ def commit(event: ScriptEvent, *, path: str) -> tuple[int, list[str], dict[str, 
     if not found.stored and not found.obstacles:
         raise NotFound("the server has none that was made by hand; for those of another server, give --file")
 
-    with store.transaction(event) as document:
+    with store.transaction(node) as document:
         _leave_conflicting(document, found)
         if not found.stored:
             return document.revision, [], found.obstacles

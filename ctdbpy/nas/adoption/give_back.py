@@ -29,7 +29,7 @@ from ctdbpy.nas.kinds.account.kind import removed_users, write_accounts
 from ctdbpy.nas.kinds.account.model import User
 from ctdbpy.nas.kinds.share.registry import RegistryShares
 from ctdbpy.runtime import configured
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
 from ctdbpy.servers.smb import conf_files, passwords, registry, setup, standalone, testparm
 from ctdbpy.servers.smb.installation import main_file
 from ctdbpy.servers.smb.section_files import SectionFiles
@@ -43,27 +43,27 @@ _MARKER_TEXT: Final = (
 )
 
 
-def read_document(event: ScriptEvent, read: DatabaseReader) -> Document:
+def read_document(node: Node, read: DatabaseReader) -> Document:
     """The desired state. If its database is lost or damaged, what this node has applied last."""
     try:
         records = read(share_database.DATABASE)
         document = store.decode(lambda key: records.get(key, b"")).prepared()
     except (CheckError, StoreError):
         document = Document()
-    return document if document.entries else store.last_applied(event)
+    return document if document.entries else store.last_applied(node)
 
 
 def restore_samba(
-    event: ScriptEvent, paths: Paths, read: DatabaseReader, configuration: SambaConfiguration
+    node: Node, paths: Paths, read: DatabaseReader, configuration: SambaConfiguration
 ) -> list[str]:
     """Make Samba stand-alone, with all committed changes, also those that the node has not applied yet.
 
     Samba's daemons have to be stopped. Until smb.conf has changed, a failure is an error, and the node can
     start again. A later one is returned as a warning.
     """
-    document = read_document(event, read)
-    standalone.export_databases(event, read, configuration)
-    with local_host(event) as host:
+    document = read_document(node, read)
+    standalone.export_databases(node, read, configuration)
+    with local_host(node) as host:
         _delete_passwords(Run(host, document))
         _switch_logins(document)
         warnings = _apply_shares(document, configuration, is_registry_lost=not read(standalone.REGISTRY))
@@ -100,25 +100,25 @@ def write_marker(paths: Paths) -> None:
     replace_file(paths.undo_marker, _MARKER_TEXT, 0o644)
 
 
-def update_document(event: ScriptEvent) -> None:
+def update_document(node: Node) -> None:
     """With a running daemon: if Samba was given back, record that, and remove the marker."""
-    marker = configured.paths(event).undo_marker
+    marker = configured.paths(node).undo_marker
     if not marker.exists():
         return
     # smb.conf is clustered if the way back was interrupted, or if an older release has run `serve` since.
-    if store.read(event).find(SambaSetup()) and not setup.has_clustering_block():
-        with store.transaction(event) as document:
-            _turn_samba_off(event, document)
+    if store.read(node).find(SambaSetup()) and not setup.has_clustering_block():
+        with store.transaction(node) as document:
+            _turn_samba_off(node, document)
             _keep_removals(document)
             _keep_enabled(document)
     marker.unlink(missing_ok=True)
 
 
-def _turn_samba_off(event: ScriptEvent, document: Document) -> None:
+def _turn_samba_off(node: Node, document: Document) -> None:
     """Make the document say what `serve --undo` has done. A later `serve` then imports the databases."""
     found = document.find(SambaSetup())
     if found and found.is_on:
-        standalone.mark_imported(event)
+        standalone.mark_imported(node)
         services = {Service(script).key: None for script in (SAMBA, WINBIND)}
         document.adopt({found.key: replace(found, is_on=False, imports=True), **services})
 

@@ -14,11 +14,11 @@ from ctdbpy.client.nodes import Cluster, active
 from ctdbpy.errors import InvalidArgument
 from ctdbpy.nas import compat, entries, store
 from ctdbpy.nas.document import Document
-from ctdbpy.nas.entries import SAMBA, Continuous, Fields, Share
+from ctdbpy.nas.entries import Continuous, Fields, Share
 from ctdbpy.nas.kinds.share.model import canonical, check_share_name
 from ctdbpy.nas.kinds.share.registry import RegistryShares
-from ctdbpy.runtime.actions import action
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.nas.subject import DESCRIBE_SHARES
+from ctdbpy.runtime.node import Node
 from ctdbpy.runtime.node_actions import require_all, run_on_nodes
 from ctdbpy.servers.smb import setup
 from ctdbpy.servers.smb.installation import main_file
@@ -45,10 +45,9 @@ def file_shares(configuration: SambaConfiguration) -> list[str]:
     ]
 
 
-@action("adoption.describe", script=SAMBA, needs_trust=False)
-def describe(event: ScriptEvent, *, names: list[str]) -> dict[str, Fields | str]:
+def describe(node: Node, *, names: list[str]) -> dict[str, Fields | str]:
     """For each of these shares, its entry as this node has it, or why it can have none."""
-    return _describe(store.read(event), setup.read_configuration(), names)
+    return _describe(store.read(node), setup.read_configuration(), names)
 
 
 def rehearse(configuration: SambaConfiguration) -> dict[str, str]:
@@ -63,16 +62,15 @@ def rehearse(configuration: SambaConfiguration) -> dict[str, str]:
         refused |= obstacles
 
 
-@action("adoption.commit", script=SAMBA)
-def commit(event: ScriptEvent, *, names: list[str] | None) -> Adopted:
+def commit(node: Node, *, names: list[str] | None) -> Adopted:
     """Adopt all of these, or none. Without names, adopt each share that can be."""
     asked = file_shares(setup.read_configuration()) if names is None else names
     refused: dict[str, str] = {}
     # A share that stays may keep another one, which it copies.
     while asked:
-        shares, obstacles = _ask_nodes(event, asked)
+        shares, obstacles = _ask_nodes(node, asked)
         if not obstacles:
-            with store.transaction(event) as document:
+            with store.transaction(node) as document:
                 _add(document, shares)
             return Adopted(revision=document.revision, names=asked, refused=refused)
         refused |= obstacles
@@ -126,11 +124,11 @@ def _why_unstorable(configuration: SambaConfiguration, name: str) -> str:
     return ""
 
 
-def _ask_nodes(event: ScriptEvent, names: list[str]) -> tuple[list[Share], dict[str, str]]:
+def _ask_nodes(node: Node, names: list[str]) -> tuple[list[Share], dict[str, str]]:
     """The shares on which all nodes agree, and by name why the others cannot be adopted."""
-    with store.connect(event) as connection:
+    with store.connect(node) as connection:
         nodes = active(Cluster(connection).nodes())
-        answers = require_all(run_on_nodes(connection, nodes, describe, names=names))
+        answers = require_all(run_on_nodes(connection, nodes, DESCRIBE_SHARES, names=names))
     shares = []
     obstacles = {}
     for name in names:

@@ -21,8 +21,7 @@ from ctdbpy.errors import CtdbpyError
 from ctdbpy.host.logging.lines import NOTICE
 from ctdbpy.nas.audit import model
 from ctdbpy.nas.audit.model import Change, Record
-from ctdbpy.runtime import configured
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
 from ctdbpy.servers.storage import share_database
 
 log = logging.getLogger("ctdbpy.audit")
@@ -70,19 +69,19 @@ def log_records(records: Iterable[Record]) -> None:
         log.log(level, "%s", record.text)
 
 
-def record(event: ScriptEvent, change: Change) -> None:
+def record(node: Node, change: Change) -> None:
     """Record a change outside the desired state, such as a new password.
 
     That change cannot be taken back, so a failure is only logged, with what the record would have said.
     """
     try:
         with (
-            Connection(configured.daemon_socket(event)) as connection,
+            node.connect() as connection,
             share_database.transaction(connection) as started,
         ):
-            records = append(started, [change], connection.pnn, event.author)
+            records = append(started, [change], connection.pnn, node.author)
     except CtdbpyError as error:
-        author = event.author or Author(front_end=model.NODE)
+        author = node.author or Author(front_end=model.NODE)
         lost = Record(0, 0, 0, author.user, author.front_end, change)
         log.error("%s; cannot add that to the audit trail: %s", lost.text, error)
     else:

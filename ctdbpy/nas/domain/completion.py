@@ -11,28 +11,27 @@ from __future__ import annotations
 from ctdbpy.client.nodes import Cluster, active, process_exists
 from ctdbpy.nas import store
 from ctdbpy.nas.entries import WINBIND, Service
-from ctdbpy.runtime.actions import action
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
 from ctdbpy.runtime.node_actions import run_on_nodes
-from ctdbpy.servers.domain import membership, settings, steps
+from ctdbpy.servers.domain import membership, settings
 from ctdbpy.servers.domain.membership import Membership
+from ctdbpy.servers.domain.subject import FOLLOW_MEMBERSHIP
 
 _KEY = Service(WINBIND).key
 
 
-@action("membership.finish", script=WINBIND)
-def finish(event: ScriptEvent, *, own: list[int] | None = None) -> Membership | None:
+def finish(node: Node, *, own: list[int] | None = None) -> Membership | None:
     """Complete or delete an incomplete record, unless its command or the nodes are still at work.
 
     own: the caller's node and pid, if it is that command. Returns the record as it is afterwards.
     """
-    record = membership.read(event)
+    record = membership.read(node)
     if record is None or record["is_complete"] or "process" not in record:
         return record
-    with store.connect(event) as connection:
+    with store.connect(node) as connection:
         if record["process"] != own and process_exists(connection, *record["process"]):
             return record
-        document = store.read(event)
+        document = store.read(node)
         entry = document.entries.get(_KEY)
         if "after_revision" in record and entry and entry.revision > record["after_revision"]:
             if not entry.is_settled:
@@ -41,12 +40,12 @@ def finish(event: ScriptEvent, *, own: list[int] | None = None) -> Membership | 
                 _KEY in each.keys and each.revision > record["after_revision"] for each in document.failures
             ):
                 complete = membership.completed(record)
-                membership.replace(event, record, complete)
+                membership.replace(node, record, complete)
                 return complete
         settings.store(record, is_member=False)
         if "after_revision" not in record and entry:
-            with store.transaction(event) as document:
+            with store.transaction(node) as document:
                 document.propose({_KEY: None})
-        membership.replace(event, record, None)
-        run_on_nodes(connection, active(Cluster(connection).nodes()), steps.follow)
+        membership.replace(node, record, None)
+        run_on_nodes(connection, active(Cluster(connection).nodes()), FOLLOW_MEMBERSHIP)
     return None

@@ -22,10 +22,11 @@ from ctdbpy.nas import store
 from ctdbpy.nas.entries import SAMBA, WINBIND, Share
 from ctdbpy.nas.hosts.local import local_host
 from ctdbpy.nas.kinds.share import identities, writing
+from ctdbpy.nas.subject import RENEW_DOMAIN_NAMES
 from ctdbpy.runtime import jobs
-from ctdbpy.runtime.actions import script_options
-from ctdbpy.runtime.event import ScriptEvent
-from ctdbpy.runtime.jobs import Job, Outcome
+from ctdbpy.runtime.declarations import Outcome
+from ctdbpy.runtime.node import Node
+from ctdbpy.runtime.options import script_options
 from ctdbpy.servers.domain import directory
 from ctdbpy.servers.facts.domain_accounts import KnownAccounts
 from ctdbpy.servers.smb import setup
@@ -35,9 +36,9 @@ from ctdbpy.wire.profiles import ACCOUNT_SIDS
 _REPORTED_MAX: Final = 5
 
 
-def _role(event: ScriptEvent) -> tuple[bool, bool]:
+def role(node: Node) -> tuple[bool, bool]:
     """Whether this node does the job, and whether all nodes know SIDs. Raises ClientError."""
-    with store.connect(event) as connection:
+    with store.connect(node) as connection:
         nodes = Cluster(connection).nodes()
         profiles = profiles_of(connection)
         able = {pnn for pnn, each in profiles.items() if ACCOUNT_SIDS in each.features}
@@ -45,35 +46,32 @@ def _role(event: ScriptEvent) -> tuple[bool, bool]:
     return is_chosen, able.issuperset(profiles.keys() & connected(nodes))
 
 
-JOB: Final = Job("domain-names", timeout_s=600, interval_s=60, inputs=_role)
-
-
-def has_sids(event: ScriptEvent) -> bool:
+def has_sids(node: Node) -> bool:
     """Whether shares may have SIDs. Raises CtdbpyError."""
     with suppress(NoDaemon):  # `serve` plans its first shares before the daemon runs.
-        return _role(event)[1]
+        return role(node)[1]
     return False
 
 
-def monitor(event: ScriptEvent) -> None:
+def monitor(node: Node) -> None:
     """Have the job run if it is due, and pass its report on."""
-    if event.is_enabled(WINBIND):
-        jobs.follow(event, JOB)
+    if node.is_enabled(WINBIND):
+        jobs.follow(node, RENEW_DOMAIN_NAMES)
 
 
-def run(event: ScriptEvent) -> Outcome:
+def run(node: Node) -> Outcome:
     """The job. Without a controller, it changes nothing, and its last report stays."""
     try:
-        is_chosen, may_have_sids = _role(event)
-        shares = store.read(event).values(Share)
+        is_chosen, may_have_sids = role(node)
+        shares = store.read(node).values(Share)
         if not (is_chosen and shares):
             return Outcome()
         if not may_have_sids:
-            _update(event, shares, lambda share: replace(share, sids={}))
+            _update(node, shares, lambda share: replace(share, sids={}))
             return Outcome()
-        with script_options(SAMBA, event.name) as samba_event:
-            known = look_up(shares, setup.current_configuration(samba_event))
-        _update(event, shares, partial(identities.followed, known=known))
+        with script_options(node, SAMBA) as samba_node:
+            known = look_up(shares, setup.current_configuration(samba_node))
+        _update(node, shares, partial(identities.followed, known=known))
     except (directory.NoController, ClientError):
         return Outcome(None)
     except CtdbpyError as error:
@@ -98,11 +96,11 @@ def look_up(shares: list[Share], configuration: SambaConfiguration) -> KnownAcco
     return known
 
 
-def _update(event: ScriptEvent, shares: list[Share], update: Callable[[Share], Share]) -> None:
+def _update(node: Node, shares: list[Share], update: Callable[[Share], Share]) -> None:
     """A share that a command has changed meanwhile waits for the next run."""
     changed = {share.key: share for share in shares if update(share) != share}
     if changed:
-        with local_host(event) as host:
+        with local_host(node) as host:
             writing.update_settled(
                 host, lambda share: update(share) if changed.get(share.key) == share else share
             )

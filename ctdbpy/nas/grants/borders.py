@@ -23,7 +23,7 @@ from ctdbpy.nas.access.tree_permissions import Borders, Place, read_permissions
 from ctdbpy.nas.entries import Target
 from ctdbpy.nas.grants.snapshot import Snapshot
 from ctdbpy.runtime import configured
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
 from ctdbpy.servers.storage.acls import Trustee
 from ctdbpy.servers.storage.shared_directory import MountedDirectory
 
@@ -51,7 +51,7 @@ class Surroundings:
         return False
 
 
-def survey(event: ScriptEvent, snapshot: Snapshot, share: SmbShare) -> Surroundings:
+def survey(node: Node, snapshot: Snapshot, share: SmbShare) -> Surroundings:
     """Raises CtdbpyError."""
     is_mounted = snapshot.configuration.location_of(share.name) is None
     inodes = _Inodes(format_path(share.top) if is_mounted else None)
@@ -71,23 +71,23 @@ def survey(event: ScriptEvent, snapshot: Snapshot, share: SmbShare) -> Surroundi
             by_inode.setdefault(inode, reason)
             found.neighbours.append(format_path(top))
 
-    own = {inodes.of(path) for path in own_files(event, snapshot)} - {inodes.top}
+    own = {inodes.of(path) for path in own_files(node, snapshot)} - {inodes.top}
     own_inodes = dict.fromkeys(filter(None, own), OWN_FILE)
     found.borders = Borders(places, by_inode, inodes.mounts_below(), own_inodes)
     return found
 
 
-def own_files(event: ScriptEvent, snapshot: Snapshot) -> Iterator[str]:
+def own_files(node: Node, snapshot: Snapshot) -> Iterator[str]:
     """The cluster's own files and folders that may lie in a share."""
-    settings = configured.settings(event)
+    settings = configured.settings(node)
     if settings.lock and settings.lock.startswith("/"):
         yield settings.lock
         yield posixpath.dirname(settings.lock)
     if settings.disk_heartbeat:
         yield settings.disk_heartbeat
     for option in ("CTDB_BACKUP_DIR", "CTDB_PERSISTENT_DB_BACKUP_DIR"):
-        if event.option(option):
-            yield event.option(option)
+        if node.option(option):
+            yield node.option(option)
     for target in snapshot.document.values(Target):
         yield from target.paths
 

@@ -17,7 +17,7 @@ from ctdbpy.nas.access.tree_permissions import read_permissions
 from ctdbpy.nas.core.steps import Operation, Step
 from ctdbpy.nas.entries import Share
 from ctdbpy.nas.hosts import share_storage
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
 from ctdbpy.servers.facts.locations import DirectLocation
 from ctdbpy.servers.storage import acls, direct_directory, expected_mounts, shared_directory
 from ctdbpy.servers.storage.cephfs_sessions import Sessions
@@ -27,7 +27,7 @@ _OPEN_FOLDER: Final = Permissions(0, 0, stat.S_IFDIR | 0o755, tuple(acls.posix_e
 
 
 @contextmanager
-def opened(event: ScriptEvent, top: Parts, location: DirectLocation | None) -> Iterator[OpenDirectory]:
+def opened(node: Node, top: Parts, location: DirectLocation | None) -> Iterator[OpenDirectory]:
     """Open a directory as smbd reaches it: through the mount, or through libcephfs. Raises CtdbpyError."""
     path = format_path(top)
     if not top or "%" in path:
@@ -36,7 +36,7 @@ def opened(event: ScriptEvent, top: Parts, location: DirectLocation | None) -> I
         with Sessions() as sessions, direct_directory.opened(sessions, location, creates=False) as found:
             yield found
     else:
-        for mount_point in expected_mounts.missing_mount_points(event, [path]).values():
+        for mount_point in expected_mounts.missing_mount_points(node, [path]).values():
             raise ServiceError(f"cannot read its directory: '{mount_point}' is not mounted")
         with shared_directory.opened(_without_roots_links(path), creates=False) as file:
             yield MountedDirectory(file)

@@ -17,7 +17,7 @@ from ctdbpy.nas.entries import Export, Group, Share, User
 from ctdbpy.nas.grants.messages import Grant
 from ctdbpy.nas.grants.snapshot import Snapshot, read_acl_faults
 from ctdbpy.nas.kinds import acl_leaks
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
 from ctdbpy.servers.facts.nfs_servers import AclFault
 from ctdbpy.servers.nfs.servers import ganesha_acls
 from ctdbpy.servers.smb.smb_conf import join_list
@@ -32,13 +32,13 @@ def is_lowering(grant: Grant, comparison: Comparison, top: Location) -> bool:
     return bool(_own_bits(grant.account.trustee, top) & WRITE) or comparison.could_write(name, top)
 
 
-def find_acl_leaks(event: ScriptEvent, document: Document, name: str) -> Iterator[str]:
+def find_acl_leaks(node: Node, document: Document, name: str) -> Iterator[str]:
     """Why the NFS server must not get the ACLs of a grant on this share."""
     share = document.get(Share, name)
     if share is None or share.client:
         return
     exports = acl_leaks.guarded_exports(share.path, document.values(Export))
-    faults = read_acl_faults(event) if exports else {}
+    faults = read_acl_faults(node) if exports else {}
     if faults and ganesha_acls.find_misread(share.path, AclFault.IGNORES_MODE, 0):
         # The directory has a default ACL already, so the grant makes that fault no worse.
         faults = {fsal: each for fsal, each in faults.items() if each != AclFault.IGNORES_MODE}

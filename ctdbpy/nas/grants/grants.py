@@ -19,14 +19,13 @@ from ctdbpy.nas.access.model.smb import SmbShare
 from ctdbpy.nas.access.model.user_lists import is_group
 from ctdbpy.nas.access.tree_permissions import Borders
 from ctdbpy.nas.domain import domain_names
-from ctdbpy.nas.entries import SAMBA, Share
+from ctdbpy.nas.entries import Share
 from ctdbpy.nas.grants import borders
 from ctdbpy.nas.grants.borders import Surroundings
 from ctdbpy.nas.grants.messages import Grant, Loser
 from ctdbpy.nas.grants.snapshot import Snapshot
 from ctdbpy.runtime import typed_json
-from ctdbpy.runtime.actions import action
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
 from ctdbpy.servers.domain import directory
 from ctdbpy.servers.smb import accounts, setup, smbd
 from ctdbpy.servers.smb.clients.smbstatus import SmbSession
@@ -54,7 +53,7 @@ class PreparedGrant:
         return self.surroundings.has_neighbour_granted_to(self.change.trustees)
 
 
-def prepare(event: ScriptEvent, snapshot: Snapshot, grant: Grant) -> PreparedGrant:
+def prepare(node: Node, snapshot: Snapshot, grant: Grant) -> PreparedGrant:
     """Raises CtdbpyError and OSError."""
     share = snapshot.share(grant.share)
     user = None if grant.account.is_group else snapshot.accounts.by_uid(grant.account.id)
@@ -70,7 +69,7 @@ def prepare(event: ScriptEvent, snapshot: Snapshot, grant: Grant) -> PreparedGra
         admins=admins_of(snapshot.document.get(Share, share.name)) - {grant.account.trustee},
         is_primary_group=is_primary_group,
     )
-    surroundings = borders.survey(event, snapshot, share)
+    surroundings = borders.survey(node, snapshot, share)
     found = surroundings.borders
     for twin in surroundings.twins:
         if not (grant.access or grant.includes_others) and twin.lists.grants(grant.name):
@@ -112,14 +111,13 @@ class Resolved(TypedDict):
     listed: NotRequired[Any]
 
 
-@action("grants.resolve", script=SAMBA)
-def resolve(event: ScriptEvent, *, name: str, takes_id: bool = False, share: str = "") -> Resolved:
+def resolve(node: Node, *, name: str, takes_id: bool = False, share: str = "") -> Resolved:
     """Look a user or @group up. takes_id: a number will do, and so will the share's SID for the name."""
-    wanted = store.read(event).get(Share, share)
+    wanted = store.read(node).get(Share, share)
     sid = wanted.sid_of(name) if wanted and takes_id else ""
     found = Resolved(accounts=[], why_unknown="", is_certain=True)
     try:
-        configuration = setup.current_configuration(event)
+        configuration = setup.current_configuration(node)
         is_local = name.removeprefix("@").isdecimal() or directory.are_local([name])
         if sid:
             found["listed"] = {}
@@ -140,29 +138,26 @@ def resolve(event: ScriptEvent, *, name: str, takes_id: bool = False, share: str
     return found
 
 
-@action("grants.guest", script=SAMBA)
-def guest(_event: ScriptEvent) -> tuple[str, bool]:
+def guest(_node: Node) -> tuple[str, bool]:
     """The account of guests, and whether a login with an unknown name gets it."""
     parameters = setup.read_configuration().sections["global"]
     return parameters["guest account"], parameters["map to guest"].lower() != "never"
 
 
-@action("grants.copy_share_permissions", script=SAMBA)
-def copy_share_permissions(event: ScriptEvent, *, source: str, target: str) -> None:
+def copy_share_permissions(node: Node, *, source: str, target: str) -> None:
     """For a share that is about to get another name."""
-    with store.locked(event), store.connect(event) as connection:
+    with store.locked(node), store.connect(node) as connection:
         share_permissions.copy(connection, source, target)
 
 
-@action("grants.disconnect", script=SAMBA)
-def disconnect(event: ScriptEvent, *, losers: Any) -> None:
+def disconnect(node: Node, *, losers: Any) -> None:
     """Disconnect this node's clients who are among these `Loser`s, after the files have changed."""
-    if not smbd.is_running(event):
+    if not smbd.is_running(node):
         return
-    with store.connect(event) as connection:
+    with store.connect(node) as connection:
         sessions = connections.local_sessions(connection)
     if sessions:
-        snapshot, listed = Snapshot.read(event), typed_json.decoder(list[Loser])(losers)
+        snapshot, listed = Snapshot.read(node), typed_json.decoder(list[Loser])(losers)
         for name in {each.share for each in listed}:
             own = [each for each in listed if each.share == name]
             # Only the members of a group are judged by the directory. [homes] has none.

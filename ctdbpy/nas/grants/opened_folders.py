@@ -16,12 +16,11 @@ from ctdbpy.nas import store
 from ctdbpy.nas.access import node_accounts, opened_folders
 from ctdbpy.nas.access.model import closed_files, file_settings
 from ctdbpy.nas.access.model.sessions import format_path
-from ctdbpy.nas.entries import SAMBA, Share
+from ctdbpy.nas.entries import Share
 from ctdbpy.nas.grants import directories, grants
 from ctdbpy.nas.kinds.share import effective
 from ctdbpy.nas.kinds.share.model import canonical
-from ctdbpy.runtime.actions import action
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
 from ctdbpy.servers.smb import setup
 from ctdbpy.servers.storage.directories import probe_in_child
 
@@ -49,20 +48,19 @@ class Found(TypedDict):
 Search = Callable[[str, int, float], Iterator[OpenedFolder]]
 
 
-@action("opened_folders.find", script=SAMBA)
-def find(event: ScriptEvent) -> Found:
+def find(node: Node) -> Found:
     """Search the managed shares, because only these get grants."""
-    managed = {each.name: each for each in store.last_applied(event).values(Share) if not each.homes}
+    managed = {each.name: each for each in store.last_applied(node).values(Share) if not each.homes}
     if not managed:
         return Found(folders=[], unsearched=[])
-    configuration = setup.current_configuration(event)
+    configuration = setup.current_configuration(node)
     served = effective.served_shares(configuration)
 
     def search(name: str, depth_max: int, deadline_s: float) -> Iterator[OpenedFolder]:
         share = served[canonical(name)]
         ignored = closed_files.ROOT | grants.admins_of(managed[name])
         rule = closed_files.Rule(file_settings.parse(share.parameters), ignored, grants.is_primary_group)
-        with directories.opened(event, share.top, configuration.location_of(share.name)) as top:
+        with directories.opened(node, share.top, configuration.location_of(share.name)) as top:
             for place, grantees in opened_folders.search(
                 top, rule, depth_max=depth_max, deadline_s=deadline_s
             ):
@@ -70,7 +68,7 @@ def find(event: ScriptEvent) -> Found:
                 yield OpenedFolder(share=name, path=format_path(share.top + place), names=names)
 
     shares = [each for each in managed if canonical(each) in served]
-    return search_in_child(shares, search, event.state_dir("opened-folders"))
+    return search_in_child(shares, search, node.state_dir("opened-folders"))
 
 
 def search_in_child(shares: Sequence[str], search: Search, state: Path) -> Found:

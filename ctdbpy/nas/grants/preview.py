@@ -19,15 +19,14 @@ from ctdbpy.nas.access.model.effects import Paths
 from ctdbpy.nas.access.model.permissions import Permissions
 from ctdbpy.nas.access.model.sessions import Location, Parts, format_path, split_path
 from ctdbpy.nas.access.tree_permissions import Mode, Result, Visit
-from ctdbpy.nas.entries import SAMBA, Export, Share, decode_changes
+from ctdbpy.nas.entries import Export, Share, decode_changes
 from ctdbpy.nas.grants import directories, grant_checks, grants, reach
 from ctdbpy.nas.grants.grants import PreparedGrant
 from ctdbpy.nas.grants.messages import Cursor, Grant, PreviewBatch, Proposal
 from ctdbpy.nas.grants.snapshot import Snapshot
 from ctdbpy.nas.grants.tree_review import Tree, TreeReview, changed_accounts
 from ctdbpy.runtime import typed_json
-from ctdbpy.runtime.actions import action
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
 from ctdbpy.servers.storage.acls import Access
 from ctdbpy.servers.storage.shared_directory import OpenDirectory
 
@@ -36,13 +35,12 @@ _BATCH_MIN_S: Final = 5.0
 _BATCH_MAX_S: Final = 40.0
 
 
-@action("preview.compare", script=SAMBA)
-def compare(event: ScriptEvent, *, proposal: Any, cursor: Any) -> Any:
+def compare(node: Node, *, proposal: Any, cursor: Any) -> Any:
     """The next `PreviewBatch` of a `Proposal`, from a `Cursor` on."""
     asked = typed_json.decoder(Proposal)(proposal)
     timer = _BatchTimer()
-    before = Snapshot.read_for_command(event)
-    preview = _Preview(event, asked, before, before.after(decode_changes(asked.changes)), timer)
+    before = Snapshot.read_for_command(node)
+    preview = _Preview(node, asked, before, before.after(decode_changes(asked.changes)), timer)
     return typed_json.encode(preview.run(typed_json.decoder(Cursor)(cursor)))
 
 
@@ -66,7 +64,7 @@ class _BatchTimer:
 
 @dataclass(slots=True)
 class _Preview:
-    event: ScriptEvent
+    node: Node
     proposal: Proposal
     before: Snapshot
     after: Snapshot
@@ -77,7 +75,7 @@ class _Preview:
         grant = self.proposal.grant
         if grant is not None and self.before.document.get(Share, grant.share) is None:
             # Samba does not have the share yet. The walk will report what stands in the way.
-            self.batch.obstacles += grant_checks.find_acl_leaks(self.event, self.after.document, grant.share)
+            self.batch.obstacles += grant_checks.find_acl_leaks(self.node, self.after.document, grant.share)
             return self.batch
         after = start.after
         for index, tree in list(enumerate(self._trees()))[start.index :]:
@@ -110,7 +108,7 @@ class _Preview:
         location = self.before.configuration.location_of(tree.name) if tree.is_share else None
         with ExitStack() as stack:
             try:
-                directory = stack.enter_context(directories.opened(self.event, tree.top, location))
+                directory = stack.enter_context(directories.opened(self.node, tree.top, location))
             except CtdbpyError as error:
                 self._compare_settings(tree, str(error))
                 return None
@@ -180,7 +178,7 @@ class _Preview:
     def _prepare(self, grant: Grant, tree: Tree, top: Location) -> PreparedGrant:
         comparison = TreeReview(self.before, self.after, tree, self.proposal).comparison
         self.batch.is_lowering = grant_checks.is_lowering(grant, comparison, top)
-        prepared = grants.prepare(self.event, self.after, replace(grant, is_lowering=self.batch.is_lowering))
+        prepared = grants.prepare(self.node, self.after, replace(grant, is_lowering=self.batch.is_lowering))
         self.batch.twins = [each.name for each in prepared.twins]
         return prepared
 
@@ -209,5 +207,5 @@ class _Preview:
                 self.batch.obstacles.append(obstacle)
         is_named = grant.access == Access.READ and self.before.share(grant.share).lists.grants(grant.name)
         if not (grant.is_lowering or is_named):
-            self.batch.obstacles += grant_checks.find_acl_leaks(self.event, self.before.document, grant.share)
-        self.batch.audience = reach.describe_audience(self.event, comparison, top.after)
+            self.batch.obstacles += grant_checks.find_acl_leaks(self.node, self.before.document, grant.share)
+        self.batch.audience = reach.describe_audience(self.node, comparison, top.after)

@@ -26,14 +26,12 @@ from ctdbpy.nas.access.model.sessions import Location, Parts, format_path, is_wi
 from ctdbpy.nas.access.model.smb import SmbShare
 from ctdbpy.nas.access.population import NodePopulation
 from ctdbpy.nas.access.samba_databases import read_share_permissions
-from ctdbpy.nas.entries import SAMBA
 from ctdbpy.nas.grants import directories
 from ctdbpy.nas.grants.messages import Row, Rows
 from ctdbpy.nas.grants.snapshot import Snapshot
 from ctdbpy.nas.kinds.share.model import HOMES
 from ctdbpy.runtime import typed_json
-from ctdbpy.runtime.actions import action
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
 from ctdbpy.servers.domain import directory
 from ctdbpy.servers.facts.domain_accounts import DOMAIN_SID
 from ctdbpy.servers.smb.accounts import by_id, name_of_sid
@@ -44,11 +42,10 @@ _ROWS_MAX: Final = 3000
 _TIMEOUT_S: Final = 30
 
 
-@action("access.query", script=SAMBA)
-def query(event: ScriptEvent, *, share: str, user: str, path: str, client: str, is_recursive: bool) -> Any:
+def query(node: Node, *, share: str, user: str, path: str, client: str, is_recursive: bool) -> Any:
     """The `Rows` of one user or of all, for a path of a share. client: an address, or "" for any."""
     deadline_s = time.monotonic() + _TIMEOUT_S
-    snapshot = Snapshot.read_for_command(event)
+    snapshot = Snapshot.read_for_command(node)
     accounts, served = snapshot.accounts, snapshot.share(share)
     answer = Rows(served.name)
     population = NodePopulation(accounts, accounts, served.lists.entries)
@@ -74,10 +71,9 @@ def query(event: ScriptEvent, *, share: str, user: str, path: str, client: str, 
     return typed_json.encode(answer)
 
 
-@action("access.share_permissions", script=SAMBA, needs_trust=False)
-def list_share_permissions(event: ScriptEvent) -> dict[str, bool]:
+def list_share_permissions(node: Node) -> dict[str, bool]:
     """For each share whose own permissions limit some user, by name in lower case: whether any may write."""
-    with store.connect(event) as connection:
+    with store.connect(node) as connection:
         descriptors = read_share_permissions(connection)
     return {
         name: share_acl.has_writers(each) for name, each in descriptors.items() if share_acl.has_limits(each)
@@ -149,7 +145,7 @@ def _locations(snapshot: Snapshot, share: SmbShare, below: Parts, answer: Rows) 
     location = snapshot.configuration.location_of(answer.share)
     with ExitStack() as stack:
         try:
-            file = stack.enter_context(directories.opened(snapshot.event, share.top, location))
+            file = stack.enter_context(directories.opened(snapshot.node, share.top, location))
         except CtdbpyError as error:
             answer.warnings.append(str(error))
             yield Location(share.top + below, ())

@@ -14,13 +14,11 @@ from ctdbpy.nas.access.model.people import GUESTS, OTHERS
 from ctdbpy.nas.access.model.sessions import Location, is_within, split_path
 from ctdbpy.nas.access.model.smb import SmbShare
 from ctdbpy.nas.access.population import NodePopulation
-from ctdbpy.nas.entries import SAMBA
 from ctdbpy.nas.grants import borders
 from ctdbpy.nas.grants.snapshot import Snapshot
 from ctdbpy.nas.kinds.account.model import USERS
 from ctdbpy.runtime import configured
-from ctdbpy.runtime.actions import action
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
 from ctdbpy.servers.smb import share_list
 
 #: A private share has this name in its list, because an empty list admits everybody.
@@ -28,19 +26,17 @@ ROOT: Final = "root"
 _NAMES_MAX: Final = 10
 
 
-@action("reach.describe", script=SAMBA)
-def describe(event: ScriptEvent, *, share: str) -> str:
+def describe(node: Node, *, share: str) -> str:
     """The sentence for a share as it is now."""
-    snapshot = Snapshot.read_for_command(event)
-    return describe_audience(event, _at_present(snapshot, snapshot.share(share)), snapshot.read_top(share))
+    snapshot = Snapshot.read_for_command(node)
+    return describe_audience(node, _at_present(snapshot, snapshot.share(share)), snapshot.read_top(share))
 
 
-@action("reach.review", script=SAMBA)
-def review(event: ScriptEvent, *, share: str) -> tuple[str, list[str]]:
+def review(node: Node, *, share: str) -> tuple[str, list[str]]:
     """The sentence for a new share of a directory that has files, and warnings about what else it opens."""
-    snapshot = Snapshot.read_for_command(event)
+    snapshot = Snapshot.read_for_command(node)
     served, top = snapshot.share(share), snapshot.read_top(share)
-    twins = borders.survey(event, snapshot, served).twins
+    twins = borders.survey(node, snapshot, served).twins
     named = [name for each in (served, *twins) for name in each.lists.entries]
     own = _at_present(snapshot, served, named)
     warnings = []
@@ -58,12 +54,12 @@ def review(event: ScriptEvent, *, share: str) -> tuple[str, list[str]]:
                 f"{served.name!r} admits; to keep a share's lists under another name, use 'ctdbctl share "
                 "rename'"
             )
-    lock = configured.settings(event).lock or ""
+    lock = configured.settings(node).lock or ""
     if lock.startswith("/") and is_within(split_path(lock), served.top):
         warnings.append(
             f"it contains the cluster lock {lock!r}; a user who moves or deletes that causes a recovery"
         )
-    return describe_audience(event, own, top), warnings
+    return describe_audience(node, own, top), warnings
 
 
 def _at_present(snapshot: Snapshot, share: SmbShare, named: Sequence[str] = ()) -> Comparison:
@@ -71,13 +67,13 @@ def _at_present(snapshot: Snapshot, share: SmbShare, named: Sequence[str] = ()) 
     return Comparison(Report(), smb_routes(share, share), population, share.name)
 
 
-def describe_audience(event: ScriptEvent, comparison: Comparison, top: Location) -> str:
+def describe_audience(node: Node, comparison: Comparison, top: Location) -> str:
     """The share's network path, and who can list its top folder after a change."""
     population = comparison.population
     verdicts = {
         name: comparison.foresee(name, top, Right.READ).verdict for name in population.names(top.chain)
     }
-    path = rf"\\{share_list.server_name(event)}\{comparison.share}"
+    path = rf"\\{share_list.server_name(node)}\{comparison.share}"
     if Verdict.UNKNOWN in verdicts.values():
         return f"it is not known who can reach {path}; see 'ctdbctl share access'"
     readers = [name for name, verdict in verdicts.items() if verdict is Verdict.YES]

@@ -27,8 +27,8 @@ from ctdbpy.nas.entries import Account, Changes, Share, User, select
 from ctdbpy.nas.grants import directories
 from ctdbpy.nas.kinds.share import effective
 from ctdbpy.nas.kinds.share.model import canonical
-from ctdbpy.runtime.actions import script_options
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
+from ctdbpy.runtime.options import script_options
 from ctdbpy.servers.domain.directory import require_controller
 from ctdbpy.servers.facts.nfs_servers import AclFault
 from ctdbpy.servers.nfs.served_rules import served_rules
@@ -51,7 +51,7 @@ _FSALS: Final = {CEPHFS: "CEPH", GLUSTERFS: "GLUSTER"}
 class Snapshot:
     """All that decides about access, apart from the files. shares: by their canonical names."""
 
-    event: ScriptEvent
+    node: Node
     document: Document
     configuration: SambaConfiguration
     shares: dict[str, SmbShare]
@@ -59,14 +59,14 @@ class Snapshot:
     accounts: NodeAccounts
 
     @classmethod
-    def read(cls, event: ScriptEvent) -> Self:
+    def read(cls, node: Node) -> Self:
         """Raises CtdbpyError."""
-        document = store.read(event)
+        document = store.read(node)
         configuration = SambaConfiguration.parse("")
         if shutil.which("smbd"):
-            configuration = setup.current_configuration(event)
+            configuration = setup.current_configuration(node)
         defaults = configuration.sections["global"]
-        with store.connect(event) as connection:
+        with store.connect(node) as connection:
             accounts = NodeAccounts(SambaAccounts.read(connection, defaults), defaults)
             descriptors = read_share_permissions(connection)
 
@@ -77,14 +77,14 @@ class Snapshot:
             descriptor = descriptors.get(share.name.lower(), b"")
             readers = tuple(f"S-1-22-1-{uid}" for uid in share_acl.strict_readers(descriptor))
             shares[identity] = replace(share, descriptor=descriptor, doubt=doubt, strict_readers=readers)
-        return cls(event, document, configuration, shares, _read_exports(event, document), accounts)
+        return cls(node, document, configuration, shares, _read_exports(node, document), accounts)
 
     @classmethod
-    def read_for_command(cls, event: ScriptEvent) -> Self:
+    def read_for_command(cls, node: Node) -> Self:
         """Like `read`, but raises NoController at once if the lookups of accounts would wait for one."""
         if shutil.which("smbd"):
-            require_controller(setup.current_configuration(event))
-        return cls.read(event)
+            require_controller(setup.current_configuration(node))
+        return cls.read(node)
 
     def share(self, name: str) -> SmbShare:
         """Raises NotFound."""
@@ -100,7 +100,7 @@ class Snapshot:
     def opened(self, name: str) -> AbstractContextManager[OpenDirectory]:
         """Open the directory of a share. Raises CtdbpyError."""
         share = self.share(name)
-        return directories.opened(self.event, share.top, self.configuration.location_of(share.name))
+        return directories.opened(self.node, share.top, self.configuration.location_of(share.name))
 
     def read_parents(self, name: str) -> tuple[Permissions, ...]:
         """The permissions of the folders above a share. Raises OSError."""
@@ -118,8 +118,8 @@ class Snapshot:
                 new = document.at(Share, key) or replace(old, options={"available": "no"})
                 shares[old.identity] = effective.changed(shares[old.identity], document, old, new)
         accounts = self.accounts.with_changes(self._pending(changes))
-        exports = _read_exports(self.event, document)
-        return Snapshot(self.event, document, self.configuration, shares, exports, accounts)
+        exports = _read_exports(self.node, document)
+        return Snapshot(self.node, document, self.configuration, shares, exports, accounts)
 
     def exports_near(self, top: Parts) -> list[Parts]:
         """The exports that have files of a directory."""
@@ -153,11 +153,11 @@ def overlap(one: Parts, other: Parts) -> bool:
     return is_within(one, other) or is_within(other, one)
 
 
-def _read_exports(event: ScriptEvent, document: Document) -> dict[Parts, NfsExport]:
-    served = served_rules(event, document)
+def _read_exports(node: Node, document: Document) -> dict[Parts, NfsExport]:
+    served = served_rules(node, document)
     if not served:
         return {}
-    checks = _find_nfs_checks(event)
+    checks = _find_nfs_checks(node)
     tops = Counter(split_path(each.path) for each in served)
     found = {}
     for each in served:
@@ -168,20 +168,20 @@ def _read_exports(event: ScriptEvent, document: Document) -> dict[Parts, NfsExpo
     return found
 
 
-def read_acl_faults(event: ScriptEvent) -> dict[str, str]:
+def read_acl_faults(node: Node) -> dict[str, str]:
     """See `ganesha_acls.faults`. The kernel's server has none."""
-    server = _nfs_server(event)
+    server = _nfs_server(node)
     return ganesha_acls.faults(server) if isinstance(server, Ganesha) else {}
 
 
-def _nfs_server(event: ScriptEvent) -> NfsServer:
-    with script_options("60.nfs", event.name) as nfs_event:
-        return configured_server(nfs_event)
+def _nfs_server(node: Node) -> NfsServer:
+    with script_options(node, "60.nfs") as nfs_node:
+        return configured_server(nfs_node)
 
 
-def _find_nfs_checks(event: ScriptEvent) -> Callable[[str], NfsChecks]:
+def _find_nfs_checks(node: Node) -> Callable[[str], NfsChecks]:
     """How this node's NFS server checks permissions, by an export's path."""
-    server = _nfs_server(event)
+    server = _nfs_server(node)
     if not isinstance(server, Ganesha):
         return lambda _path: NfsChecks.KERNEL
     faults = ganesha_acls.faults(server)

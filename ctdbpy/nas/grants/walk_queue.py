@@ -24,7 +24,7 @@ from ctdbpy.errors import InvalidArgument
 from ctdbpy.nas import store
 from ctdbpy.nas.grants.messages import Stage, Walk
 from ctdbpy.runtime import typed_json
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
 from ctdbpy.servers.storage import share_database
 
 log = logging.getLogger(__name__)
@@ -38,22 +38,22 @@ _ENDED_MAX: Final = 20
 _SILENCE_MAX_S: Final = 60
 
 
-def read(event: ScriptEvent) -> list[Walk]:
+def read(node: Node) -> list[Walk]:
     """All walks in their order, from this node's copy."""
-    return _decode(share_database.fetch(event, _KEY)[_KEY])
+    return _decode(share_database.fetch(node, _KEY)[_KEY])
 
 
 @contextmanager
-def editing(event: ScriptEvent) -> Iterator[list[Walk]]:
+def editing(node: Node) -> Iterator[list[Walk]]:
     """Commit the block's changes of the walks."""
-    with store.connect(event) as connection, share_database.transaction(connection) as started:
+    with store.connect(node) as connection, share_database.transaction(connection) as started:
         walks = _decode(started.fetch(_KEY))
         yield walks
         _store(started, walks)
 
 
-def require_room(event: ScriptEvent) -> None:
-    if sum(each.stage is not Stage.ENDED for each in read(event)) >= _WAITING_MAX:
+def require_room(node: Node) -> None:
+    if sum(each.stage is not Stage.ENDED for each in read(node)) >= _WAITING_MAX:
         raise InvalidArgument(
             f"cannot begin another grant or revoke: {_WAITING_MAX} wait; see 'ctdbctl status'"
         )

@@ -21,16 +21,17 @@ from ctdbpy.nas.access.model.sessions import format_path
 from ctdbpy.nas.access.tree_permissions import NO_ROOM, Visit
 from ctdbpy.nas.document import Document
 from ctdbpy.nas.entries import SAMBA, Share
-from ctdbpy.nas.grants import grants, walk_queue, walks
+from ctdbpy.nas.grants import grants, walk_queue
 from ctdbpy.nas.grants.grants import PreparedGrant
 from ctdbpy.nas.grants.messages import PreviewBatch, Proposal, Stage, Walk
 from ctdbpy.nas.grants.snapshot import Snapshot
 from ctdbpy.nas.grants.tree_review import Tree, TreeReview
+from ctdbpy.nas.subject import DISCONNECT_USERS, SUPERVISE_WALKS, WAKE_WALKS
 from ctdbpy.runtime import jobs, typed_json
-from ctdbpy.runtime.actions import script_options
-from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.runtime.log import NOTICE
+from ctdbpy.runtime.node import Node
 from ctdbpy.runtime.node_actions import run_on_nodes, start_on_nodes
+from ctdbpy.runtime.options import script_options
 from ctdbpy.servers.storage.shared_directory import OpenDirectory
 from ctdbpy.waiting import attempts
 
@@ -50,25 +51,24 @@ class _ClaimLost(Exception):
     """Another node has taken the walk over."""
 
 
-def run(event: ScriptEvent) -> None:
-    """Carry out the walks of the queue that is the event's argument, for as long as this node can."""
-    (queue,) = event.arguments
-    with script_options(SAMBA, event.name) as samba_event:
-        while walk := walk_queue.firsts(walk_queue.read(event)).get(queue):
-            if not _Walker(samba_event, walk, event).run():
+def run(node: Node, queue: str) -> None:
+    """Carry out the walks of one queue, for as long as this node can."""
+    with script_options(node, SAMBA) as samba_node:
+        while walk := walk_queue.firsts(walk_queue.read(node)).get(queue):
+            if not _Walker(samba_node, walk, node).run():
                 break
-    jobs.trigger(event, walks.SUPERVISE)
+    jobs.trigger(node, SUPERVISE_WALKS)
 
 
 class _Walker:
     """One attempt at one walk. own_event: that of the job, with which it requests other jobs."""
 
-    def __init__(self, event: ScriptEvent, walk: Walk, own_event: ScriptEvent) -> None:
-        self._event, self._own_event = event, own_event
+    def __init__(self, node: Node, walk: Walk, own_node: Node) -> None:
+        self._node, self._own_event = node, own_node
         self._walk = walk
         self._claim = secrets.token_hex(8)
         self._began_s = self._confirmed_s = time.monotonic()
-        with store.connect(event) as connection:
+        with store.connect(node) as connection:
             self._pnn = connection.pnn
 
     def run(self) -> bool:
@@ -97,11 +97,11 @@ class _Walker:
             self._end("the share is removed, has another directory, or has not got the new lists")
             return True
 
-        snapshot = Snapshot.read(self._event)
+        snapshot = Snapshot.read(self._node)
         with ExitStack() as stack:
             # This may hang or fail on this node alone, so it comes before the claim.
             top = stack.enter_context(snapshot.opened(grant.share))
-            prepared = grants.prepare(self._event, snapshot, grant)
+            prepared = grants.prepare(self._node, snapshot, grant)
             self._take_claim()
             is_resumed = self._walk.stage is Stage.CHANGING
             if not is_resumed:
@@ -115,7 +115,7 @@ class _Walker:
         """The document, once the nodes have applied or refused the lists. None if that takes too long."""
         gives = self._walk.grant.gives
         for _ in attempts(_POLL_S, _PATIENCE_S if gives else _URGENT_PATIENCE_S):
-            document = store.read(self._event)
+            document = store.read(self._node)
             entry = document.entries.get(Share.key_for(self._walk.grant.share))
             if entry is None or not entry.is_proposed or entry.revision != self._walk.revision:
                 return document
@@ -172,10 +172,10 @@ class _Walker:
         """An open file keeps its rights."""
         if not self._walk.losers:
             return
-        with store.connect(self._event) as connection:
+        with store.connect(self._node) as connection:
             nodes = active(Cluster(connection).nodes())
             losers = typed_json.encode(self._walk.losers)
-            _, errors = run_on_nodes(connection, nodes, grants.disconnect, losers=losers)
+            _, errors = run_on_nodes(connection, nodes, DISCONNECT_USERS, losers=losers)
         for pnn, error in errors.items():
             self._walk.warnings.append(
                 f"clients of node {pnn} may keep the files that they have open: {error}"
@@ -193,7 +193,7 @@ class _Walker:
     # -- the claim -------------------------------------------------------------------------------
 
     def _take_claim(self) -> None:
-        with store.connect(self._event) as connection:
+        with store.connect(self._node) as connection:
             nodes = active(Cluster(connection).nodes())
 
         def claim(stored: Walk) -> Walk:
@@ -210,7 +210,7 @@ class _Walker:
         interval_s = min(max(_CONFIRM_MIN_S, (now_s - self._began_s) / 10), _CONFIRM_MAX_S)
         if now_s > self._confirmed_s + interval_s:
             self._confirm()
-            jobs.trigger(self._own_event, walks.SUPERVISE)
+            jobs.trigger(self._own_event, SUPERVISE_WALKS)
 
     def _confirm(self) -> None:
         """Store the progress. Raises _ClaimLost, and ClientError if this node stays unable to commit."""
@@ -231,7 +231,7 @@ class _Walker:
         log.warning("cannot change the permissions of the share %r: %s", self._walk.grant.share, error)
         if self._walk.node is None and self._walk.error:
             return  # Each commit would wake all nodes again.
-        with suppress(_ClaimLost, ClientError), store.connect(self._event) as connection:
+        with suppress(_ClaimLost, ClientError), store.connect(self._node) as connection:
             nodes = active(Cluster(connection).nodes())
 
             def release(stored: Walk) -> Walk:
@@ -239,14 +239,14 @@ class _Walker:
                 return replace(stored, node=None, claim="", error=error)
 
             self._store(release)
-            start_on_nodes(connection, set(nodes) - {self._pnn}, walks.wake.name)
+            start_on_nodes(connection, set(nodes) - {self._pnn}, WAKE_WALKS.name)
 
     def _require_claimable(self, stored: Walk, nodes: list[int]) -> None:
         if stored.stage is Stage.ENDED or not walk_queue.may_claim(stored, self._pnn, nodes):
             raise _ClaimLost
 
     def _store(self, edit: Callable[[Walk], Walk]) -> None:
-        with walk_queue.editing(self._event) as stored:
+        with walk_queue.editing(self._node) as stored:
             index = next((index for index, each in enumerate(stored) if each.id == self._walk.id), None)
             if index is None:
                 raise _ClaimLost

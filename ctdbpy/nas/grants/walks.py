@@ -14,14 +14,14 @@ from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Condition
 from ctdbpy.errors import ClientError, NotFound
 from ctdbpy.nas import store
-from ctdbpy.nas.entries import NODE, Share
+from ctdbpy.nas.entries import Share
 from ctdbpy.nas.grants import walk_queue
 from ctdbpy.nas.grants.messages import Stage, Walk, WalkState
+from ctdbpy.nas.subject import SUPERVISE_WALKS, WALK
 from ctdbpy.runtime import checks, jobs, typed_json
-from ctdbpy.runtime.actions import action
 from ctdbpy.runtime.agent_files import AgentFiles
-from ctdbpy.runtime.event import ScriptEvent
-from ctdbpy.runtime.jobs import Job, Outcome
+from ctdbpy.runtime.declarations import Outcome
+from ctdbpy.runtime.node import Node
 from ctdbpy.servers.storage import share_database
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.records import db_id_of
@@ -33,73 +33,65 @@ _POLL_S: Final = 0.05
 _REPORTED_MAX: Final = 5
 
 
-def _seqnum(event: ScriptEvent) -> object:
-    with store.connect(event) as connection:
+def seqnum(node: Node) -> object:
+    with store.connect(node) as connection:
         return connection.try_ask(Control.GET_DB_SEQNUM, db_id_of(share_database.DATABASE))
 
 
-#: Runs the walks of one queue, whose name is its argument. See `walker`.
-WALK: Final = Job("grant", timeout_s=None, is_essential=True)
-SUPERVISE: Final = Job("grants", timeout_s=120, inputs=_seqnum)
-
-
-def supervise(event: ScriptEvent) -> Outcome:
+def supervise(node: Node) -> Outcome:
     """Start the walks that are due here, and report. While any is left, each health check repeats this."""
     try:
-        walks = walk_queue.read(event)
+        walks = walk_queue.read(node)
         if not walks:
             return Outcome()
-        pnn = start_due(event, walks)
-        directories = {each.directory for each in store.read(event).values(Share)}
+        pnn = start_due(node, walks)
+        directories = {each.directory for each in store.read(node).values(Share)}
     except ClientError:
         return Outcome(None, needs_retry=True)
     conditions = list(_describe([each for each in walks if each.directory in directories], pnn))
     return Outcome(conditions[:_REPORTED_MAX], needs_retry=bool(walk_queue.firsts(walks)))
 
 
-def start_due(event: ScriptEvent, walks: list[Walk]) -> int:
+def start_due(node: Node, walks: list[Walk]) -> int:
     """Start a job for each walk that this node may claim. Returns this node's number. Raises CtdbpyError."""
-    with store.connect(event) as connection:
+    with store.connect(node) as connection:
         pnn, nodes = connection.pnn, active(Cluster(connection).nodes())
     for queue, walk in walk_queue.firsts(walks).items():
-        is_running = checks.is_locked(AgentFiles.of(event).lock(f"{WALK.name} {queue}"))
+        is_running = checks.is_locked(AgentFiles.of(node).lock(f"{WALK.name} {queue}"))
         if pnn in nodes and walk_queue.may_claim(walk, pnn, nodes) and not is_running:
-            jobs.trigger(event, WALK, queue)
+            jobs.trigger(node, WALK, queue)
     return pnn
 
 
-@action("walks.wake", script=NODE, needs_trust=False)
-def wake(event: ScriptEvent) -> None:
+def wake(node: Node) -> None:
     """Take over a walk that another node has given up."""
-    jobs.trigger(event, SUPERVISE)
+    jobs.trigger(node, SUPERVISE_WALKS)
 
 
-@action("walks.follow", script=NODE)
-def follow(event: ScriptEvent, *, walk_id: str) -> Any:
+def follow(node: Node, *, walk_id: str) -> Any:
     """Wait a moment for a walk to end, and return its `WalkState`."""
     deadline_s = time.monotonic() + _FOLLOW_S
-    walks = walk_queue.read(event)
-    start_due(event, walks)
+    walks = walk_queue.read(node)
+    start_due(node, walks)
     seen = None
 
     def has_ended() -> bool | None:
         nonlocal walks, seen
         number = connection.try_ask(Control.GET_DB_SEQNUM, db_id_of(share_database.DATABASE))
         if number != seen:
-            walks, seen = walk_queue.read(event), number
+            walks, seen = walk_queue.read(node), number
         return _find(walks, walk_id).stage is Stage.ENDED or None
 
-    with store.connect(event) as connection, suppress(TimeUp):
+    with store.connect(node) as connection, suppress(TimeUp):
         Cluster(connection, limit_s=deadline_s - time.monotonic()).until("it has ended", has_ended, _POLL_S)
     walk = _find(walks, walk_id)
     return typed_json.encode(WalkState(walk, walk_queue.firsts(walks).get(walk_queue.queue_of(walk), walk)))
 
 
-@action("walks.unfinished", script=NODE)
-def list_unfinished(event: ScriptEvent, *, share: str) -> list[str]:
+def list_unfinished(node: Node, *, share: str) -> list[str]:
     """The names whose grant or revoke has not reached all files of a share yet."""
     key = Share.key_for(share)
-    walks = [each for each in walk_queue.read(event) if Share.key_for(each.grant.share) == key]
+    walks = [each for each in walk_queue.read(node) if Share.key_for(each.grant.share) == key]
     return [each.grant.name for each in walks if each.stage is not Stage.ENDED]
 
 

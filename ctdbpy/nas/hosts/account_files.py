@@ -19,7 +19,7 @@ from ctdbpy.host.files.atomic import rewrite_file
 from ctdbpy.nas.kinds.account.model import Account, Group, User
 from ctdbpy.nas.kinds.account.tables import FILES, AccountTables
 from ctdbpy.runtime import commands
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
 from ctdbpy.servers.smb import setup
 
 _ETC: Final = Path("/etc")
@@ -64,7 +64,7 @@ def editing() -> Iterator[dict[str, str]]:
             commands.run(["nscd", "-i", cache], timeout_s=_TIMEOUT_S, check=False)
 
 
-def used_ids(event: ScriptEvent) -> list[tuple[int, int]]:
+def used_ids(node: Node) -> list[tuple[int, int]]:
     """The first and last id of each range that this host uses or has reserved."""
     found = [(user.pw_uid, user.pw_uid) for user in pwd.getpwall()]
     found += [(group.gr_gid, group.gr_gid) for group in grp.getgrall()]
@@ -72,20 +72,18 @@ def used_ids(event: ScriptEvent) -> list[tuple[int, int]]:
         with suppress(FileNotFoundError):
             for first, count in re.findall(rb"(?m):(\d+):(\d+)\s*$", (_ETC / name).read_bytes()):
                 found.append((int(first), int(first) + int(count) - 1))
-    for ids in _idmap_ranges(event).values():
+    for ids in _idmap_ranges(node).values():
         found.append((ids[0], ids[-1]))
     return found
 
 
-def find_obstacles(
-    accounts: Iterable[Account], event: ScriptEvent | None = None
-) -> Iterator[tuple[Account, str]]:
+def find_obstacles(accounts: Iterable[Account], node: Node | None = None) -> Iterator[tuple[Account, str]]:
     """The accounts that this host cannot get, each with the reason. This also asks directory services.
 
     event: None on a host that is no node yet.
     """
     tables = read()
-    ranges = _idmap_ranges(event)
+    ranges = _idmap_ranges(node)
     for each in accounts:
         reason = tables.obstacle(each) or _why_reserved(each, ranges) or _find_namesake(each, tables)
         if reason:
@@ -112,10 +110,10 @@ def _find_namesake(account: Account, tables: AccountTables) -> str:
     return ""
 
 
-def _idmap_ranges(event: ScriptEvent | None) -> dict[str, range]:
+def _idmap_ranges(node: Node | None) -> dict[str, range]:
     """The ids that winbindd hands out, by the parameter that reserves them."""
     try:
-        configuration = setup.current_configuration(event) if event else setup.read_configuration()
+        configuration = setup.current_configuration(node) if node else setup.read_configuration()
     except ServiceError:
         # A host that is about to become a node may have no Samba, or a clustered one without its daemon.
         return {}

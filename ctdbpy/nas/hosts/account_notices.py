@@ -10,7 +10,7 @@ from typing import Final, TypedDict
 from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Condition
 from ctdbpy.nas.core.ports import Drift
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
 from ctdbpy.runtime.state import StateFile
 
 LIFETIME_S: Final = 3600
@@ -46,25 +46,25 @@ def of_drift(drift: Drift, revision: int | None) -> Notice:
     )
 
 
-def conditions(event: ScriptEvent) -> list[Condition]:
+def conditions(node: Node) -> list[Condition]:
     """What the health check reports."""
     return [
         codes.ACCOUNT_CHANGE_UNDONE(account=each["account"], how=each["how"], command=each["command"])
-        for each in _read(event)
+        for each in _read(node)
     ]
 
 
-def update(event: ScriptEvent, new: list[Notice], revision_of: Callable[[str], int | None]) -> None:
+def update(node: Node, new: list[Notice], revision_of: Callable[[str], int | None]) -> None:
     """Add notices, and end those of accounts that a command has changed. Raises CheckError."""
-    old = _read(event)
+    old = _read(node)
     by_command = {
         each["command"]: each for each in (*old, *new) if each["revision"] == revision_of(each["key"])
     }
     notices = list(by_command.values())[-_NOTICES_MAX:]
     if notices != old:
-        _NOTICES.write(event, notices)
+        _NOTICES.write(node, notices)
 
 
-def _read(event: ScriptEvent) -> list[Notice]:
-    stored = _NOTICES.read(event) or []
+def _read(node: Node) -> list[Notice]:
+    stored = _NOTICES.read(node) or []
     return [each for each in stored if time.monotonic() - each["at_s"] < LIFETIME_S]

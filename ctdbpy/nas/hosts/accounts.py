@@ -17,7 +17,7 @@ from ctdbpy.nas.core.ports import Drift
 from ctdbpy.nas.core.state import DesiredState
 from ctdbpy.nas.hosts import account_files, account_notices
 from ctdbpy.runtime import commands
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
 from ctdbpy.servers.smb import passwords, setup, smbd
 from ctdbpy.servers.smb.clients.smbstatus import SmbStatus
 
@@ -28,7 +28,7 @@ _TIMEOUT_S: Final = 10
 class HostAccounts:
     """The `ports.Accounts` of this node."""
 
-    event: ScriptEvent
+    node: Node
 
     def read(self) -> dict[str, str]:
         return account_files.read_texts()
@@ -37,7 +37,7 @@ class HostAccounts:
         return account_files.editing()
 
     def with_password(self) -> dict[str, bool]:
-        return smb_users(self.event)
+        return smb_users(self.node)
 
     def set_enabled(self, name: str, *, is_enabled: bool) -> None:
         passwords.set_enabled(name, is_enabled=is_enabled)
@@ -47,9 +47,9 @@ class HostAccounts:
 
     def end_sessions(self, uids: Collection[int], *, on_all_nodes: bool = False) -> None:
         """End whole connections, because Samba cannot end one session of several."""
-        if not smbd.is_running(self.event):
+        if not smbd.is_running(self.node):
             return
-        with store.connect(self.event) as connection:
+        with store.connect(self.node) as connection:
             own = str(connection.pnn)
         for process, sessions in SmbStatus().sessions.items():
             pnn, _, pid = process.partition(":")
@@ -64,13 +64,13 @@ class HostAccounts:
 
     def note_drift(self, drift: list[Drift], document: DesiredState) -> None:
         notices = [account_notices.of_drift(each, document.revision_of(each.key)) for each in drift]
-        account_notices.update(self.event, notices, document.revision_of)
+        account_notices.update(self.node, notices, document.revision_of)
 
 
-def smb_users(event: ScriptEvent) -> dict[str, bool]:
+def smb_users(node: Node) -> dict[str, bool]:
     """See `passwords.users`. This creates none of Samba's databases in a cluster that has none."""
-    defaults = setup.current_configuration(event).sections["global"] if shutil.which("smbd") else {}
-    with store.connect(event) as connection:
+    defaults = setup.current_configuration(node).sections["global"] if shutil.which("smbd") else {}
+    with store.connect(node) as connection:
         if not may_have_passwords(connection, defaults):
             return {}
     return passwords.users()

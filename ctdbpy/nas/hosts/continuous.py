@@ -22,8 +22,9 @@ from ctdbpy.conditions.condition import Condition
 from ctdbpy.config.schema.storage import CEPHFS
 from ctdbpy.errors import CheckError, ServiceError
 from ctdbpy.nas.kinds.share.handles import PERSISTENT_KIND
-from ctdbpy.runtime import checks, commands, configured
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime import checks, commands
+from ctdbpy.runtime.event import Event
+from ctdbpy.runtime.node import Node
 from ctdbpy.servers.facts.locations import DirectLocation
 from ctdbpy.servers.nfs import overlap
 from ctdbpy.servers.nfs.servers.selection import configured_server
@@ -59,33 +60,33 @@ _TIMEOUT_S: Final = 20
 _Sections = Mapping[str, Mapping[str, str]]
 
 
-def run(event: ScriptEvent) -> None:
+def run(node: Node, event: Event) -> None:
     """Handle an event. Raises ServiceError on failure."""
     if event.name == "check":
-        _check_configuration(event)
+        _check_configuration(node)
         return
     action, name = event.arguments
     is_on = action != "off"
     if action == "try":
-        kind = check(event, name, is_on=is_on)
+        kind = check(node, name, is_on=is_on)
     else:
-        kind, _ = change(event, name, is_on=is_on)
-    event.output.append(kind)
+        kind, _ = change(node, name, is_on=is_on)
+    node.output.append(kind)
 
 
-def check(event: ScriptEvent, name: str, *, is_on: bool, durable: bool = False) -> str:
+def check(node: Node, name: str, *, is_on: bool, durable: bool = False) -> str:
     """The kind of handles that a share can have. Raises ServiceError if it can have none."""
-    return _plan(event, _read(event), name, is_on=is_on, durable=durable)[0]
+    return _plan(node, _read(node), name, is_on=is_on, durable=durable)[0]
 
 
-def change(event: ScriptEvent, name: str, *, is_on: bool, durable: bool = False) -> tuple[str, bool]:
+def change(node: Node, name: str, *, is_on: bool, durable: bool = False) -> tuple[str, bool]:
     """Change a share's settings. Returns the kind of handles, and whether any was missing."""
-    configuration = _read(event)
-    kind, required = _plan(event, configuration, name, is_on=is_on, durable=durable)
+    configuration = _read(node)
+    kind, required = _plan(node, configuration, name, is_on=is_on, durable=durable)
     is_missing = bool(_missing_settings(configuration, required))
     if is_missing:
-        _apply(event, configuration, required)
-    smbd.reconfigure(event, needs_persistent_handles="global" in required)
+        _apply(node, configuration, required)
+    smbd.reconfigure(node, needs_persistent_handles="global" in required)
     return kind, is_missing
 
 
@@ -95,14 +96,14 @@ def missing_settings(configuration: SambaConfiguration, share: str, *, durable: 
     return _missing_settings(configuration, {share: CONTINUOUS_SHARE if is_persistent else DURABLE_SHARE})
 
 
-def set_local_open_ids(event: ScriptEvent, *, is_on: bool) -> None:
+def set_local_open_ids(node: Node, *, is_on: bool) -> None:
     """Change that setting, which excludes such shares, and restart smbd if needed. Raises ServiceError."""
-    configuration = _read(event)
+    configuration = _read(node)
     if is_on:
         open_ids.require_possible(configuration)
     if configuration.has_local_open_ids != is_on:
-        _apply(event, configuration, open_ids.settings(is_on=is_on))
-    smbd.reconfigure(event, local_open_ids=is_on)
+        _apply(node, configuration, open_ids.settings(is_on=is_on))
+    smbd.reconfigure(node, local_open_ids=is_on)
 
 
 def start_rpc_on_demand() -> None:
@@ -111,7 +112,7 @@ def start_rpc_on_demand() -> None:
 
 
 def _plan(
-    event: ScriptEvent, configuration: SambaConfiguration, name: str, *, is_on: bool, durable: bool
+    node: Node, configuration: SambaConfiguration, name: str, *, is_on: bool, durable: bool
 ) -> tuple[str, _Sections]:
     """The kind of handles, and the settings that they need. Raises ServiceError if there can be none."""
     share = _find_share(configuration, name)
@@ -124,7 +125,7 @@ def _plan(
         return kind, {share: not_persistent} if not_persistent else {}
     if configuration.has_local_open_ids:
         raise ServiceError(EXCLUDES_DURABLE_HANDLES)
-    conflict = _nfs_conflict(event, configuration, share)
+    conflict = _nfs_conflict(node, configuration, share)
     if conflict:
         raise ServiceError(conflict)
     if is_persistent:
@@ -134,9 +135,9 @@ def _plan(
     return kind, {share: DURABLE_SHARE | not_persistent}
 
 
-def _read(event: ScriptEvent) -> SambaConfiguration:
+def _read(node: Node) -> SambaConfiguration:
     """Run testparm now, because the settings may have changed a moment ago."""
-    return configuration_cache.read_now(event)
+    return configuration_cache.read_now(node)
 
 
 def _find_share(configuration: SambaConfiguration, name: str) -> str:
@@ -152,26 +153,26 @@ def _find_share(configuration: SambaConfiguration, name: str) -> str:
 # -- checking ----------------------------------------------------------------------------------
 
 
-def _check_configuration(event: ScriptEvent) -> None:
+def _check_configuration(node: Node) -> None:
     """Add the findings of `ctdbctl config check` about Samba to the event."""
     try:
-        configuration = _read(event)
+        configuration = _read(node)
     except CheckError as error:
         # Without the daemon, testparm cannot read the registry.
-        if configured.daemon_socket(event).exists():
-            event.conditions.append(codes.CHECK_FAILED(error=error))
+        if node.daemon_socket.exists():
+            node.conditions.append(codes.CHECK_FAILED(error=error))
         return
-    with checks.tolerate_check_errors(event):
-        event.conditions.extend(_configuration_warnings(event, configuration))
-        event.conditions.extend(share_risks.find(configuration))
-    with checks.tolerate_check_errors(event):
-        is_skipped = event.option_bool(direct_shares.SKIP_OPTION, default=False)
-        event.output.extend(f"note: {e}" for e in direct_shares.notes(configuration, is_skipped=is_skipped))
-    event.output.extend(defaults.warnings(event, configuration))
-    event.output.extend(f"note: {each}" for each in open_ids.proposals(configuration))
+    with checks.tolerate_check_errors(node):
+        node.conditions.extend(_configuration_warnings(node, configuration))
+        node.conditions.extend(share_risks.find(configuration))
+    with checks.tolerate_check_errors(node):
+        is_skipped = node.option_bool(direct_shares.SKIP_OPTION, default=False)
+        node.output.extend(f"note: {e}" for e in direct_shares.notes(configuration, is_skipped=is_skipped))
+    node.output.extend(defaults.warnings(node, configuration))
+    node.output.extend(f"note: {each}" for each in open_ids.proposals(configuration))
 
 
-def _configuration_warnings(event: ScriptEvent, configuration: SambaConfiguration) -> Iterator[Condition]:
+def _configuration_warnings(node: Node, configuration: SambaConfiguration) -> Iterator[Condition]:
     """Find settings for handles that have no effect, are incomplete, or hide locks from NFS clients."""
     if PERSISTENT not in configuration.sections["global"]:
         output = testparm.dump(with_defaults=False).messages
@@ -183,11 +184,11 @@ def _configuration_warnings(event: ScriptEvent, configuration: SambaConfiguratio
             continue
         location = configuration.location_of(share)
         if configuration.value(share, "posix locking") == "no" or (location and location.kind == CEPHFS):
-            yield from filter(None, [_nfs_conflict(event, configuration, share)])
+            yield from filter(None, [_nfs_conflict(node, configuration, share)])
         if configuration.value(share, CONTINUOUS) != "yes":
             continue
         needs = _missing_settings(configuration, {"global": GLOBAL_SETTINGS, share: CONTINUOUS_SHARE})
-        if not event.is_enabled(dcerpcd.SCRIPT):
+        if not node.is_enabled(dcerpcd.SCRIPT):
             needs.append(f"the event script {dcerpcd.SCRIPT} for the witness service")
         if needs:
             yield codes.SHARE_NOT_CONTINUOUS(share=share, settings=", ".join(needs))
@@ -203,10 +204,10 @@ def _missing_settings(configuration: SambaConfiguration, required: _Sections) ->
     ]
 
 
-def _nfs_conflict(event: ScriptEvent, configuration: SambaConfiguration, share: str) -> Condition | None:
+def _nfs_conflict(node: Node, configuration: SambaConfiguration, share: str) -> Condition | None:
     """The condition for a share without POSIX locks, if an export has some of its files."""
-    if event.is_enabled("60.nfs") and (place := _place_of(configuration, share)):
-        for export in configured_server(event).all_exports():
+    if node.is_enabled("60.nfs") and (place := _place_of(configuration, share)):
+        for export in configured_server(node).all_exports():
             if overlap.common_directory(export, place):
                 if isinstance(place, DirectLocation) and place.kind == CEPHFS:
                     return codes.SHARE_LOCKS_NOT_PASSED(share=share, path=export["path"], module=place.module)
@@ -226,7 +227,7 @@ def _place_of(configuration: SambaConfiguration, share: str) -> str | DirectLoca
 # -- changing ----------------------------------------------------------------------------------
 
 
-def _apply(event: ScriptEvent, before: SambaConfiguration, required: _Sections) -> None:
+def _apply(node: Node, before: SambaConfiguration, required: _Sections) -> None:
     """Write settings to the registry or file that defines each section. Rolls back on error.
 
     A section gets its own values of SYNCED_WRITES back unless they are required.
@@ -239,7 +240,7 @@ def _apply(event: ScriptEvent, before: SambaConfiguration, required: _Sections) 
         for section, options in required.items():
             set_options = _set_in_registry if section in in_registry else _set_in_file
             set_options(section, options, undo)
-        after = _read(event)
+        after = _read(node)
         missing = _missing_settings(after, required)
         if missing:
             raise ServiceError(f"another part of Samba's configuration overrides {', '.join(missing)}")

@@ -15,8 +15,8 @@ from ctdbpy.errors import ServiceError
 from ctdbpy.nas.core.facts import DirectoryFacts, FileFacts
 from ctdbpy.nas.core.value import NFS
 from ctdbpy.nas.hosts import lun_files, share_storage
-from ctdbpy.runtime.actions import script_options
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
+from ctdbpy.runtime.options import script_options
 from ctdbpy.servers.facts.locations import DirectLocation, Location
 from ctdbpy.servers.facts.nfs_servers import NfsState
 from ctdbpy.servers.nfs import managed_exports, overlap
@@ -37,13 +37,13 @@ from ctdbpy.servers.storage.shared_directory import MountedDirectory
 class HostObserver:
     """The `observation.Observer` of this node, for one survey."""
 
-    event: ScriptEvent
+    node: Node
     sessions: Sessions
     probes: share_storage.Probes = field(default_factory=share_storage.Probes)
 
     def directory(self, path: str) -> DirectoryFacts:
         """Describe a directory. Of a missing one, the nearest parent tells the file system and the space."""
-        for mount_point in expected_mounts.missing_mount_points(self.event, [path]).values():
+        for mount_point in expected_mounts.missing_mount_points(self.node, [path]).values():
             return DirectoryFacts(mount_point, missing_mount=mount_point)
         nearest = shared_directory.nearest_existing(path)
         space = os.statvfs(nearest)
@@ -130,5 +130,5 @@ class HostObserver:
     @cached_property
     def _nfs(self) -> NfsState:
         """The NFS server that the options of 60.nfs name."""
-        with script_options(NFS, self.event.name) as event:
-            return managed_exports.inspect.function(event)
+        with script_options(self.node, NFS) as node:
+            return managed_exports.inspect(node)

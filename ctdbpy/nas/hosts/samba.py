@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import ExitStack
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
@@ -21,7 +21,7 @@ from ctdbpy.nas.core.ports import Sections, Unloadable, Unstorable
 from ctdbpy.nas.core.value import SAMBA, WINBIND
 from ctdbpy.nas.hosts import continuous, samba_daemons
 from ctdbpy.nas.hosts.scripts import ScriptOptions
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
 from ctdbpy.runtime.state import StateFile
 from ctdbpy.servers.domain import winbind
 from ctdbpy.servers.smb import (
@@ -64,22 +64,22 @@ _MIRRORED: Final = StateFile("nas/mirrored-passwords", int)
 class ClusterRegistry:
     """The `ports.Registry` of the cluster. `net` lists it only after it has changed."""
 
-    event: ScriptEvent
+    node: Node
 
     def read(self) -> Sections:
         """List the registry, unless an earlier process has listed this very state.
 
         A change by hand is a commit, too, so the stored listing hides no drift.
         """
-        with store.connect(self.event) as connection:
+        with store.connect(self.node) as connection:
             generation = connection.ask(Control.GETVNNMAP).generation
             seqnum = connection.try_ask(Control.GET_DB_SEQNUM, db_id_of("registry.tdb"))
-        known = _LISTING.read(self.event)
+        known = _LISTING.read(self.node)
         if known is not None and (known.generation, known.seqnum) == (generation, seqnum):
             return known.sections
         sections = {name: dict(section) for name, section in registry.read().items()}
         if seqnum:
-            _LISTING.try_write(self.event, _Listing(generation, seqnum, sections))
+            _LISTING.try_write(self.node, _Listing(generation, seqnum, sections))
         return sections
 
     def update(self, changes: Mapping[str, Mapping[str, str | None]]) -> None:
@@ -100,13 +100,13 @@ class ClusterRegistry:
 class Smbd:
     """The `ports.Samba` of this node."""
 
-    event: ScriptEvent
+    node: Node
     options: ScriptOptions
 
     def load(self) -> SambaConfiguration:
         """Run testparm, unless it has just run with the same files and registry."""
         try:
-            return configuration_cache.current(self.event)
+            return configuration_cache.current(self.node)
         except CheckError:
             # A timeout, or a failure that does not repeat, says nothing about the configuration.
             reason = testparm.why_unloadable()
@@ -115,34 +115,34 @@ class Smbd:
             raise
 
     def last_loaded(self) -> SambaConfiguration | None:
-        return configuration_cache.load(self.event)
+        return configuration_cache.load(self.node)
 
     def reload(
         self, stamp: str, *, closed: Sequence[str], restricted: Sequence[tuple[SmbShare, SmbShare]]
     ) -> None:
         """Tell smbd with smbcontrol. The stamp is stored last, so that a run that dies repeats the reload."""
-        with self.options.loaded() as event:
-            smbd.reload_shares(event, removed=list(closed))
-            if restricted and smbd.is_running(event):
-                with store.connect(event) as connection:
+        with self.options.loaded() as node:
+            smbd.reload_shares(node, removed=list(closed))
+            if restricted and smbd.is_running(node):
+                with store.connect(node) as connection:
                     connections.disconnect_losers(connection, restricted)
-        _RELOADED.write(self.event, stamp)
+        _RELOADED.write(self.node, stamp)
 
     def has_strict_readers(self, readers: Mapping[str, Sequence[str]]) -> bool:
-        with store.connect(self.event) as connection:
+        with store.connect(self.node) as connection:
             return not share_permissions.plan_denies(connection, readers)
 
     def set_strict_readers(self, readers: Mapping[str, Sequence[str]]) -> None:
-        with store.connect(self.event) as connection:
+        with store.connect(self.node) as connection:
             share_permissions.store_denies(share_permissions.plan_denies(connection, readers))
 
     def reloaded_stamp(self) -> str:
-        return _RELOADED.read(self.event) or ""
+        return _RELOADED.read(self.node) or ""
 
     def disconnect_all(self) -> None:
-        with self.options.loaded() as event:
-            if smbd.is_running(event):
-                setup.restart.function(event, start=True)
+        with self.options.loaded() as node:
+            if smbd.is_running(node):
+                setup.restart(node, start=True)
 
     def retire_sections(self, identities: Collection[str]) -> None:
         SectionFiles(main_file()).comment_out(identities)
@@ -157,7 +157,7 @@ class Smbd:
         text = files.main.read_bytes()
         if conf_files.with_placeholders(text, names) == text:
             return []
-        with store.locked(self.event):
+        with store.locked(self.node):
             conf_files.set_placeholders(files.main, names)
         return list(lookup.repairs(names))
 
@@ -169,12 +169,12 @@ class SambaHandles:
     options: ScriptOptions
 
     def check_continuous(self, share: str, *, is_on: bool, durable: bool) -> str:
-        with self.options.loaded() as event:
-            return continuous.check(event, share, is_on=is_on, durable=durable)
+        with self.options.loaded() as node:
+            return continuous.check(node, share, is_on=is_on, durable=durable)
 
     def set_continuous(self, share: str, *, is_on: bool, durable: bool) -> tuple[str, bool]:
-        with self.options.loaded() as event:
-            return continuous.change(event, share, is_on=is_on, durable=durable)
+        with self.options.loaded() as node:
+            return continuous.change(node, share, is_on=is_on, durable=durable)
 
     def missing_settings(self, configuration: SambaConfiguration, share: str, *, durable: bool) -> list[str]:
         return continuous.missing_settings(configuration, share, durable=durable)
@@ -183,8 +183,8 @@ class SambaHandles:
         open_ids.require_possible(setup.read_configuration())
 
     def set_local_open_ids(self, *, is_on: bool) -> None:
-        with self.options.loaded() as event:
-            continuous.set_local_open_ids(event, is_on=is_on)
+        with self.options.loaded() as node:
+            continuous.set_local_open_ids(node, is_on=is_on)
 
 
 @dataclass(frozen=True, slots=True)
@@ -204,7 +204,7 @@ class SambaClustering:
 
         That is refused for a Samba whose domain or registry the cluster has not imported.
         """
-        is_imported = standalone.was_imported(self.options.event)
+        is_imported = standalone.was_imported(self.options.node)
         return setup.configure_node(
             netbios_name=netbios_name, registry_globals=registry_globals, is_imported=is_imported
         )
@@ -213,67 +213,67 @@ class SambaClustering:
         return setup.revert_node()
 
     def runs_standalone(self) -> bool:
-        with self.options.loaded() as event:
-            return smbd.is_standalone(event)
+        with self.options.loaded() as node:
+            return smbd.is_standalone(node)
 
     def runs_winbind(self) -> bool:
-        with self.options.loaded() as event:
-            return winbind.is_running(event)
+        with self.options.loaded() as node:
+            return winbind.is_running(node)
 
     def end_standalone(self) -> None:
-        with self.options.loaded() as event:
-            _stop_rpc_helpers(event)
-            setup.restart.function(event, start=event.is_enabled(SAMBA))
+        with self.options.loaded() as node:
+            _stop_rpc_helpers(node)
+            setup.restart(node, start=node.is_enabled(SAMBA))
 
     def start_standalone(self, *, with_winbind: bool) -> None:
-        with self.options.loaded() as event:
-            samba_daemons.start(event, [WINBIND] if with_winbind else [])
+        with self.options.loaded() as node:
+            samba_daemons.start(node, [WINBIND] if with_winbind else [])
 
     def take_over(self, netbios_name: str, *, with_winbind: bool) -> None:
         """Stop Samba, copy its databases into the cluster's, and edit smb.conf.
 
         The daemons have to be stopped first, or a password that changes meanwhile would be lost.
         """
-        with self.options.loaded() as event:
-            with ExitStack() as undo, store.connect(event) as connection:
-                setup.restart.function(event, start=False)
-                if event.name != "startup":
+        with self.options.loaded() as node:
+            with ExitStack() as undo, store.connect(node) as connection:
+                setup.restart(node, start=False)
+                if not node.is_starting:
                     undo.callback(self.start_standalone, with_winbind=with_winbind)
                 if with_winbind:
-                    winbind.run(replace(event, name="shutdown"))
-                _stop_rpc_helpers(event)
-                standalone.import_databases(event, connection, setup.read_configuration())
+                    winbind.stop(node)
+                _stop_rpc_helpers(node)
+                standalone.import_databases(node, connection, setup.read_configuration())
                 setup.configure_node(netbios_name=netbios_name, is_imported=True)
                 undo.pop_all()
             # A script that this change enables starts its daemon then.
-            if event.is_enabled(WINBIND):
-                winbind.run(replace(event, name="startup"))
-            if event.is_enabled(SAMBA):
-                setup.restart.function(event, start=True)
+            if node.is_enabled(WINBIND):
+                winbind.restart(node)
+            if node.is_enabled(SAMBA):
+                setup.restart(node, start=True)
 
     def mirror_passwords(self) -> None:
-        event = self.options.event
-        if not standalone.was_imported(event):
+        node = self.options.node
+        if not standalone.was_imported(node):
             return
-        with store.connect(event) as connection:
+        with store.connect(node) as connection:
             seqnum = connection.try_ask(Control.GET_DB_SEQNUM, db_id_of(standalone.PASSWORDS))
-            if seqnum and seqnum != _MIRRORED.read(event):
-                standalone.mirror_passwords(connection, configuration_cache.current(event))
-                _MIRRORED.write(event, seqnum)
+            if seqnum and seqnum != _MIRRORED.read(node):
+                standalone.mirror_passwords(connection, configuration_cache.current(node))
+                _MIRRORED.write(node, seqnum)
 
     def export_databases(self) -> None:
-        with self.options.loaded() as event, store.connect(event) as connection:
+        with self.options.loaded() as node, store.connect(node) as connection:
             read = partial(standalone.fetch_database, connection)
-            standalone.export_databases(event, read, setup.read_configuration())
+            standalone.export_databases(node, read, setup.read_configuration())
 
     def make_standalone(self) -> None:
         setup.make_standalone()
 
 
-def _stop_rpc_helpers(event: ScriptEvent) -> None:
+def _stop_rpc_helpers(node: Node) -> None:
     """Stop the RPC servers that a stand-alone smbd has started. Without systemd they would outlive it.
 
     They keep the host's own databases open, and would list no shares for the clustered smbd.
     """
     if setup.read_configuration().value("global", "rpc start on demand helpers") == "yes":
-        dcerpcd.run(replace(event, name="shutdown"))
+        dcerpcd.stop(node)

@@ -13,7 +13,7 @@ from typing import Final
 from ctdbpy.errors import ServiceError
 from ctdbpy.nas.entries import SAMBA, WINBIND
 from ctdbpy.runtime import event_scripts, script_setup, service_control
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
 from ctdbpy.runtime.service_control import Daemon
 from ctdbpy.servers.domain import winbind
 from ctdbpy.servers.smb import dcerpcd, nmbd, smbd
@@ -27,43 +27,43 @@ _DAEMONS: Final = {
 }
 
 
-def stop(event: ScriptEvent) -> None:
+def stop(node: Node) -> None:
     """Stop all of them, and the RPC servers, which have the passwords open."""
     for script in _DAEMONS:
-        daemon = _daemon(event, script)
-        if service_control.has_unit(daemon) or not service_control.is_systemd(event):
-            service_control.stop(event, daemon)
-    dcerpcd.run(replace(event, name="shutdown"))
+        daemon = _daemon(node, script)
+        if service_control.has_unit(daemon) or not service_control.is_systemd(node):
+            service_control.stop(node, daemon)
+    dcerpcd.stop(node)
 
 
-def enabled_scripts(event: ScriptEvent) -> list[str]:
+def enabled_scripts(node: Node) -> list[str]:
     """The event scripts that start one of them on this node."""
-    return list(filter(event.is_enabled, _DAEMONS))
+    return list(filter(node.is_enabled, _DAEMONS))
 
 
-def return_to_systemd(event: ScriptEvent) -> None:
+def return_to_systemd(node: Node) -> None:
     """Have units start at boot what event scripts have started."""
-    scripts = enabled_scripts(event)
-    if scripts and service_control.is_systemd(event):
-        script_setup.enable_units([service_control.unit_of(_daemon(event, each)) for each in scripts])
+    scripts = enabled_scripts(node)
+    if scripts and service_control.is_systemd(node):
+        script_setup.enable_units([service_control.unit_of(_daemon(node, each)) for each in scripts])
     for script in (dcerpcd.SCRIPT, *_DAEMONS):
-        script_setup.restore_units(event, script)
-        if event.is_enabled(script):
+        script_setup.restore_units(node, script)
+        if node.is_enabled(script):
             event_scripts.disable(script)
 
 
-def start(event: ScriptEvent, scripts: Collection[str] = ()) -> list[str]:
+def start(node: Node, scripts: Collection[str] = ()) -> list[str]:
     """Restart smbd, the daemons of these scripts, and those that start at boot.
 
     Only a failure of smbd is an error. Returns those of the others as warnings.
     """
     warnings = []
     for script in _DAEMONS:
-        daemon = _daemon(event, script)
-        if script == SAMBA or script in scripts or service_control.starts_at_boot(event, daemon):
+        daemon = _daemon(node, script)
+        if script == SAMBA or script in scripts or service_control.starts_at_boot(node, daemon):
             try:
-                service_control.reset_start_limit(event, daemon)
-                service_control.restart(event, daemon)
+                service_control.reset_start_limit(node, daemon)
+                service_control.restart(node, daemon)
             except ServiceError as error:
                 if script == SAMBA:
                     raise
@@ -71,13 +71,13 @@ def start(event: ScriptEvent, scripts: Collection[str] = ()) -> list[str]:
     return warnings
 
 
-def would_lose_netbios(event: ScriptEvent) -> bool:
+def would_lose_netbios(node: Node) -> bool:
     """Whether enabling 50.samba would stop this host's nmbd."""
-    daemon = _daemon(event, _NETBIOS)
-    is_in_use = service_control.starts_at_boot(event, daemon) and service_control.is_running(event, daemon)
-    return is_in_use and not event.is_enabled(_NETBIOS)
+    daemon = _daemon(node, _NETBIOS)
+    is_in_use = service_control.starts_at_boot(node, daemon) and service_control.is_running(node, daemon)
+    return is_in_use and not node.is_enabled(_NETBIOS)
 
 
-def _daemon(event: ScriptEvent, script: str) -> Daemon:
+def _daemon(node: Node, script: str) -> Daemon:
     daemon, option = _DAEMONS[script]
-    return replace(daemon, units=(event.option(option),)) if event.option(option) else daemon
+    return replace(daemon, units=(node.option(option),)) if node.option(option) else daemon

@@ -16,7 +16,7 @@ from ctdbpy.errors import ServiceError
 from ctdbpy.host.files.atomic import replace_file
 from ctdbpy.nas.hosts.scripts import ScriptOptions
 from ctdbpy.runtime import event_scripts
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
 from ctdbpy.servers.facts.portals import why_port_is_taken
 from ctdbpy.servers.iscsi import events as iscsi
 from ctdbpy.servers.nfs import export_table, managed_exports
@@ -29,19 +29,19 @@ _EVENT_TIMEOUT_S: Final = 60
 class NfsServer:
     """The `ports.Nfs` of NFS-Ganesha or the kernel's server."""
 
-    event: ScriptEvent
+    node: Node
     options: ScriptOptions
 
     def hand_over(self, exports: list[export_table.Export]) -> None:
-        managed_exports.set_wanted(self.event, exports)
+        managed_exports.set_wanted(self.node, exports)
 
     def load(self) -> dict[str, str]:
-        with self.options.loaded() as event:
-            return managed_exports.apply(event)
+        with self.options.loaded() as node:
+            return managed_exports.apply(node)
 
     def follow_accounts(self) -> None:
-        with self.options.loaded() as event:
-            managed_exports.follow_accounts(event)
+        with self.options.loaded() as node:
+            managed_exports.follow_accounts(node)
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,16 +59,16 @@ class Tgtds:
         if problem:
             raise ServiceError(problem)
         managed = iscsi_targets.parse(declaration, "targets")
-        with self.options.loaded() as event:
-            merged = iscsi.merge(iscsi.load_by_hand(event), managed)
+        with self.options.loaded() as node:
+            merged = iscsi.merge(iscsi.load_by_hand(node), managed)
         for address in managed.by_address():
             reason = why_port_is_taken(address, merged.by_address())
             if reason:
                 raise ServiceError(f"cannot use {address!r}: {reason}")
 
     def write(self, declaration: str | None) -> None:
-        """Replace the file atomically, because an event may read it at any time."""
-        path = iscsi.managed_file(self.options.event)
+        """Replace the file atomically, because an node may read it at any time."""
+        path = iscsi.managed_file(self.options.node)
         if declaration is None:
             path.unlink(missing_ok=True)
         else:
@@ -76,10 +76,10 @@ class Tgtds:
             replace_file(path, declaration.encode(), 0o600)
 
     def load(self) -> None:
-        # Through the daemon, so that it does not run beside an event that moves an address.
+        # Through the daemon, so that it does not run beside an node that moves an address.
         request = RunRequest(event_scripts.COMPONENT, "ipreallocated", None, _EVENT_TIMEOUT_S)
         event_socket.ask(event_scripts.event_paths().event_socket, request, timeout_s=2 * _EVENT_TIMEOUT_S)
 
     def wait_served(self, target: str, files: set[str], sizes: Mapping[str, int]) -> None:
-        with self.options.loaded() as event:
-            iscsi.wait_served(event, target, files, sizes)
+        with self.options.loaded() as node:
+            iscsi.wait_served(node, target, files, sizes)

@@ -13,7 +13,7 @@ from ctdbpy.nas.core.state import DesiredState
 from ctdbpy.nas.core.steps import Operation, Step
 from ctdbpy.nas.entries import Lun, Share, Target
 from ctdbpy.nas.hosts import lun_files, share_storage
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
 from ctdbpy.servers.facts.locations import DirectLocation
 from ctdbpy.servers.nfs.servers import ganesha_acls
 from ctdbpy.servers.storage import direct_directory, quotas, shared_directory
@@ -25,7 +25,7 @@ from ctdbpy.servers.storage.shared_directory import MountedDirectory, OpenDirect
 class SharedStorage:
     """The `ports.Storage` of this node."""
 
-    event: ScriptEvent
+    node: Node
     sessions: Sessions
 
     def mount_point(self, path: str) -> str:
@@ -75,7 +75,7 @@ class SharedStorage:
         if isinstance(place, DirectLocation):
             direct_directory.store_quota(self.sessions, place, quota)
         else:
-            with store.locked(self.event):  # glusterd takes one command at a time.
+            with store.locked(self.node):  # glusterd takes one command at a time.
                 quotas.store(place, quota)
 
     @contextmanager

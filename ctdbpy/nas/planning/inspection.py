@@ -38,8 +38,8 @@ from ctdbpy.nas.kinds.share.model import DEFAULT
 from ctdbpy.nas.kinds.share.registry import RegistryShares
 from ctdbpy.nas.planning import planner
 from ctdbpy.runtime import addresses
-from ctdbpy.runtime.actions import action, script_options
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
+from ctdbpy.runtime.options import script_options
 from ctdbpy.servers.domain import directory as domain_directory
 from ctdbpy.servers.facts.directories import DirectoryView
 from ctdbpy.servers.facts.file_ids import ALGORITHMS
@@ -82,9 +82,8 @@ class ListedLun(TypedDict):
     revision: NotRequired[int | None]
 
 
-@action("inspection.shares", script=SAMBA)
 def read_shares(
-    event: ScriptEvent, *, keep: list[str], keep_further: Sequence[str] = (), is_dry_run: bool = False
+    node: Node, *, keep: list[str], keep_further: Sequence[str] = (), is_dry_run: bool = False
 ) -> SambaShares:
     """Read the document and Samba's shares, after taking over those of older releases.
 
@@ -92,8 +91,8 @@ def read_shares(
         keep, keep_further: The keys of shares whose drift is taken over, too. See `writing.take_over`.
         is_dry_run: That drift shows in the result, but is not stored.
     """
-    document = store.read(event)
-    with local_host(event) as host:
+    document = store.read(node)
+    with local_host(node) as host:
         configuration = _last_configuration(host)
         if configuration is None:
             return SambaShares(document=document.to_data(), sections=[], changed_by_hand=[])
@@ -103,7 +102,7 @@ def read_shares(
         whole, further = (set(), set()) if is_dry_run else (set(keep), set(keep_further))
         if changed.keys() & (whole | further) or writing.has_older_shares(configuration, document):
             writing.take_over(host, configuration, whole, further)
-            document = store.read(event)
+            document = store.read(node)
         if is_dry_run and changed.keys() & set(keep_further):
             document.amend(_registry_beside(document, host, configuration).with_options(set(keep_further)))
         if is_dry_run and changed.keys() & set(keep):
@@ -130,23 +129,20 @@ def _registry_beside(document: Document, host: Host, configuration: SambaConfigu
     return RegistryShares(document, host.registry.read(), configuration.sections["global"])
 
 
-@action("inspection.document", script="00.ctdb", needs_trust=False)
-def read_document(event: ScriptEvent) -> dict[str, Any]:
+def read_document(node: Node) -> dict[str, Any]:
     """The document with only its shares, which any role may see."""
-    return store.read(event).only(Share).to_data()
+    return store.read(node).only(Share).to_data()
 
 
-@action("inspection.revisions", script="00.ctdb", needs_trust=False)
-def list_revisions(event: ScriptEvent, *, kind: str) -> dict[str, int]:
+def list_revisions(node: Node, *, kind: str) -> dict[str, int]:
     """By key, the revisions that this node has applied of the entries of one kind."""
-    entries = store.last_applied(event).entries
+    entries = store.last_applied(node).entries
     return {key: entry.revision for key, entry in entries.items() if key.startswith(f"{kind}/")}
 
 
-@action("inspection.luns", script=ISCSI, needs_trust=False)
-def list_luns(event: ScriptEvent) -> list[ListedLun]:
+def list_luns(node: Node) -> list[ListedLun]:
     """List the LUNs from this node's own files, so that it works in an outage, too."""
-    applied = store.last_applied(event)
+    applied = store.last_applied(node)
     sizes = {lun.file: lun.size for each in applied.values(Target) for lun in each.luns}
     return [
         ListedLun(
@@ -160,15 +156,14 @@ def list_luns(event: ScriptEvent) -> list[ListedLun]:
             size_bytes=sizes.get(lun.file) or None,
             revision=applied.revision_of(Target.key_for(target.name)) if is_managed else None,
         )
-        for is_managed, declared in ((True, iscsi.load_managed(event)), (False, iscsi.load_by_hand(event)))
+        for is_managed, declared in ((True, iscsi.load_managed(node)), (False, iscsi.load_by_hand(node)))
         for target in (declared.targets if declared else ())
         for lun in target.luns
     ]
 
 
-@action("inspection.check", script=SAMBA, needs_trust=False)
 def check(
-    event: ScriptEvent,
+    node: Node,
     *,
     servers: list[str],
     directories: list[Directory],
@@ -193,12 +188,12 @@ def check(
         refusal=None,
     )
 
-    with local_host(event) as host:
+    with local_host(node) as host:
         with _blaming(result, ""):
-            _describe_servers(event, host, servers, result)
+            _describe_servers(node, host, servers, result)
         _view_directories(directories, token, result)
         if result["samba"]:
-            _check_accounts(event, names, grantees or {}, result)
+            _check_accounts(node, names, grantees or {}, result)
             _check_options(options or {}, result)
         for path in identified:
             with _blaming(result, ""):
@@ -251,13 +246,13 @@ def _add_mount_faults(view: DirectoryView, path: str) -> None:
 
 
 def _check_accounts(
-    event: ScriptEvent, names: dict[str, list[str]], grantees: dict[str, list[str]], result: NodeCheck
+    node: Node, names: dict[str, list[str]], grantees: dict[str, list[str]], result: NodeCheck
 ) -> None:
     """Check that Samba knows these names. Those that get permissions also need an id."""
     with _blaming(result, ""):
         asked = [name for each in (*names.values(), *grantees.values()) for name in each]
         if not domain_directory.are_local(asked):
-            domain_directory.require_controller(setup.current_configuration(event))
+            domain_directory.require_controller(setup.current_configuration(node))
     if result["refusal"]:
         return
     for key, allowed in names.items():
@@ -295,24 +290,23 @@ def location_of(directory: Directory, defaults: Mapping[str, str]) -> DirectLoca
     return location
 
 
-def _describe_servers(event: ScriptEvent, host: Host, servers: list[str], result: NodeCheck) -> None:
+def _describe_servers(node: Node, host: Host, servers: list[str], result: NodeCheck) -> None:
     """Describe those of these servers that this node has to run. Raises ServiceError if it lacks one."""
     for script in servers:
         if require_server(host.scripts, script):
-            result["enabled"][script] = event.is_enabled(script)
+            result["enabled"][script] = node.is_enabled(script)
     if ISCSI in result["enabled"]:
-        result["addresses"] = addresses.public(event)
-        result["host_addresses"] = portal_addresses.of_host(event)
+        result["addresses"] = addresses.public(node)
+        result["host_addresses"] = portal_addresses.of_host(node)
     if SAMBA in result["enabled"]:
-        result["samba"] = setup.inspect.function(event)
+        result["samba"] = setup.inspect(node)
     if NFS in result["enabled"]:
-        with script_options(NFS, event.name) as nfs_event:
-            result["nfs"] = nfs = managed_exports.inspect.function(nfs_event)
-            nfs["has_kerberos"] = kerberos.is_available(configured_server(nfs_event))
+        with script_options(node, NFS) as nfs_node:
+            result["nfs"] = nfs = managed_exports.inspect(nfs_node)
+            nfs["has_kerberos"] = kerberos.is_available(configured_server(nfs_node))
 
 
-@action("inspection.directories", script="00.ctdb")
-def list_directories(event: ScriptEvent, *, prefix: str) -> list[str]:
+def list_directories(node: Node, *, prefix: str) -> list[str]:
     """The directories on shared file systems whose paths begin like this, for a user to choose from."""
     table = mounts.read_mounts()
     roots = [path for path, each in table.items() if not each.is_local and _is_servable(path)]
@@ -331,14 +325,13 @@ def list_directories(event: ScriptEvent, *, prefix: str) -> list[str]:
             return sorted(filter(str.isprintable, islice(paths, _CHOICES_MAX)))
 
     try:
-        (found,) = probe_in_child([parent], scan, state=event.state_dir("choices"), timeout_s=_SCAN_TIMEOUT_S)
+        (found,) = probe_in_child([parent], scan, state=node.state_dir("choices"), timeout_s=_SCAN_TIMEOUT_S)
     except TimeoutError as error:
         raise ServiceError(f"cannot list '{parent}': {error}") from None
     return [] if isinstance(found, OSError) else list(found)
 
 
-@action("inspection.groups", script=SAMBA)
-def list_groups(_event: ScriptEvent, *, part: str) -> list[str]:
+def list_groups(_node: Node, *, part: str) -> list[str]:
     """The groups whose names contain this text, for a user to choose from."""
     return [each for each in accounts.groups() if part.casefold() in each.casefold()][:_CHOICES_MAX]
 

@@ -12,19 +12,19 @@ from typing import Final
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.nodes import Cluster, active
 from ctdbpy.errors import ServiceError
-from ctdbpy.nas import accounts
 from ctdbpy.nas.core.refusal import blaming
 from ctdbpy.nas.document import Document
 from ctdbpy.nas.entries import Account, Changes, User, encode_changes, select
 from ctdbpy.nas.hosts.accounts import smb_users
 from ctdbpy.nas.kinds.account.kind import new_accounts, with_ids
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.nas.subject import CHECK_ACCOUNTS, LIST_USED_IDS
+from ctdbpy.runtime.node import Node
 from ctdbpy.runtime.node_actions import require_all, run_on_nodes
 
 _OBSTACLES_MAX: Final = 20
 
 
-def plan(event: ScriptEvent, connection: Connection, document: Document, changes: Changes) -> Changes:
+def plan(node: Node, connection: Connection, document: Document, changes: Changes) -> Changes:
     """The new accounts with their ids, and the next id. Raises Refused and CtdbpyError."""
     new = new_accounts(document, changes)
     if not new:
@@ -33,11 +33,11 @@ def plan(event: ScriptEvent, connection: Connection, document: Document, changes
     without_ids = {key: account for key, account in new.items() if not account.id}
     used = []
     if without_ids:
-        for ranges in require_all(run_on_nodes(connection, nodes, accounts.used_ids)).values():
+        for ranges in require_all(run_on_nodes(connection, nodes, LIST_USED_IDS)).values():
             used += ranges
     planned = with_ids(document, changes, used)
     _require_no_namesakes(connection, nodes, select(Account, planned))
-    _require_no_passwords(event, select(User, without_ids))
+    _require_no_passwords(node, select(User, without_ids))
     return planned
 
 
@@ -47,7 +47,7 @@ def _require_no_namesakes(connection: Connection, nodes: list[int], new: dict[st
     # A node names only its first obstacle.
     while nodes and len(problems) < _OBSTACLES_MAX:
         asked = encode_changes({key: each for key, each in new.items() if key not in problems})
-        answers = require_all(run_on_nodes(connection, nodes, accounts.check, accounts=asked))
+        answers = require_all(run_on_nodes(connection, nodes, CHECK_ACCOUNTS, accounts=asked))
         obstacles = {pnn: obstacle for pnn, obstacle in answers.items() if obstacle is not None}
         for pnn, (key, reason) in obstacles.items():
             if not new[key].adopted:
@@ -60,11 +60,11 @@ def _require_no_namesakes(connection: Connection, nodes: list[int], new: dict[st
             raise ServiceError("; ".join(problems.values()) + more)
 
 
-def _require_no_passwords(event: ScriptEvent, users: dict[str, User]) -> None:
+def _require_no_passwords(node: Node, users: dict[str, User]) -> None:
     """Raise Refused if a user with a new uid would inherit the password of an earlier one."""
     if not users:
         return
-    known = smb_users(event)
+    known = smb_users(node)
     for key, user in users.items():
         if user.identity in known:
             with blaming(key):

@@ -30,8 +30,8 @@ from ctdbpy.nas.entries import SAMBA, Fields, Share, decode_changes, encode_chan
 from ctdbpy.nas.hosts.observer import HostObserver
 from ctdbpy.nas.kinds.share import identities
 from ctdbpy.nas.planning import inspection, new_accounts, planner
-from ctdbpy.runtime.actions import action
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.nas.subject import CHECK_NODE
+from ctdbpy.runtime.node import Node
 from ctdbpy.runtime.node_actions import require_all, run_on_nodes
 from ctdbpy.servers.facts.domain_accounts import KnownAccounts
 from ctdbpy.servers.nfs.locking import nlm_forwarding
@@ -54,10 +54,7 @@ class Planned(TypedDict, total=False):
     handles: str
 
 
-@action("survey.plan", script=SAMBA)
-def plan(
-    event: ScriptEvent, *, changes: dict[str, Fields | None], scripts: list[str], is_strict: bool
-) -> Planned:
+def plan(node: Node, *, changes: dict[str, Fields | None], scripts: list[str], is_strict: bool) -> Planned:
     """Plan a change, or refuse it.
 
     Args:
@@ -65,16 +62,14 @@ def plan(
         is_strict: A directory that has files must have its owner and group already.
     """
     try:
-        document = store.read(event)
+        document = store.read(node)
         values = decode_changes(changes)
         with Sessions() as sessions:
-            with store.connect(event) as connection:
-                values.update(new_accounts.plan(event, connection, document, values))
+            with store.connect(node) as connection:
+                values.update(new_accounts.plan(node, connection, document, values))
                 questions = planner.ask(document, values, scripts, is_strict=is_strict)
                 facts = _ask_nodes(connection, questions, sessions)
-            _observe_here(
-                event, Observation(document, values, facts, HostObserver(event, sessions)), questions
-            )
+            _observe_here(node, Observation(document, values, facts, HostObserver(node, sessions)), questions)
         found = planner.plan_change(document, facts, values, scripts)
     except Refused as refused:
         return Planned(refusal=refused.refusal)
@@ -91,7 +86,7 @@ def plan(
     )
 
 
-def rehearse(event: ScriptEvent, shares: list[Share]) -> Plan:
+def rehearse(node: Node, shares: list[Share]) -> Plan:
     """Plan the first shares of a single node before its daemon runs. Raises CtdbpyError."""
     document = Document()
     changes = {share.key: share for share in shares}
@@ -100,8 +95,8 @@ def rehearse(event: ScriptEvent, shares: list[Share]) -> Plan:
         with Sessions() as sessions:
             with ExitStack() as markers:
                 token = _mark(questions.directories, sessions, markers)
-                check = inspection.check.function(
-                    event,
+                check = inspection.check(
+                    node,
                     servers=[SAMBA],
                     directories=questions.directories,
                     token=token,
@@ -111,7 +106,7 @@ def rehearse(event: ScriptEvent, shares: list[Share]) -> Plan:
             facts = Facts(0, {0: check}, secrets.token_hex(16))
             facts.add_views(questions.directories)
             _observe_here(
-                event, Observation(document, changes, facts, HostObserver(event, sessions)), questions
+                node, Observation(document, changes, facts, HostObserver(node, sessions)), questions
             )
         return planner.plan_change(document, facts, changes, [SAMBA])
     except Refused as refused:
@@ -127,7 +122,7 @@ def _ask_nodes(connection: Connection, questions: Questions, sessions: Sessions)
         results, errors = run_on_nodes(
             connection,
             asked,
-            inspection.check,
+            CHECK_NODE,
             servers=questions.servers,
             directories=questions.directories,
             token=_mark(questions.directories, sessions, markers),
@@ -170,28 +165,28 @@ def _mark(directories: list[Directory], sessions: Sessions, markers: ExitStack) 
     return token
 
 
-def _observe_here(event: ScriptEvent, observation: Observation, questions: Questions) -> None:
+def _observe_here(node: Node, observation: Observation, questions: Questions) -> None:
     """Add the facts for which one node's view is enough."""
     planner.observe_directories(observation, questions)
-    _observe_served(event, observation, questions)
+    _observe_served(node, observation, questions)
     if observation.facts.is_member:
         with suppress(ServiceError):  # The plan refuses a share that needs them.
             observation.facts.domain_admins = accounts.domain_admins().sid
-        _observe_accounts(event, observation, questions.coming)
+        _observe_accounts(node, observation, questions.coming)
     planner.observe(observation)
 
 
-def _observe_accounts(event: ScriptEvent, observation: Observation, coming: Collection[str]) -> None:
+def _observe_accounts(node: Node, observation: Observation, coming: Collection[str]) -> None:
     """Look up the names of shares that have new ones. Without a controller, these get their SIDs later.
 
     coming: the local accounts that the change adds.
     """
     shares = select(Share, observation.changes).values()
-    if not (shares and domain_names.has_sids(event)):
+    if not (shares and domain_names.has_sids(node)):
         return
     new = [each for each in shares if identities.new_entries(each, observation.document.find(each))]
     try:
-        known = domain_names.look_up(new, setup.current_configuration(event))
+        known = domain_names.look_up(new, setup.current_configuration(node))
     except ServiceError as error:
         known = KnownAccounts(error=str(error))
     for name in coming:
@@ -199,14 +194,14 @@ def _observe_accounts(event: ScriptEvent, observation: Observation, coming: Coll
     observation.facts.accounts = known
 
 
-def _observe_served(event: ScriptEvent, observation: Observation, questions: Questions) -> None:
+def _observe_served(node: Node, observation: Observation, questions: Questions) -> None:
     """Find what Samba serves already, if the change brings a directory that has to fit beside that."""
     facts = observation.facts
     served = select(ServedDirectory, observation.changes)
     has_direct = any(value.client for value in served.values())
     has_new_files = questions.identified or any(each["key"] in served for each in questions.directories)
     if (has_new_files or has_direct) and shutil.which("smbd"):
-        facts.configuration = setup.current_configuration(event)
+        facts.configuration = setup.current_configuration(node)
     if not has_new_files:
         return
     mounts = map(shared_directory.mount_of, facts.directories)

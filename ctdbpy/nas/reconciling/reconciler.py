@@ -12,55 +12,55 @@ from ctdbpy.nas.domain import completion
 from ctdbpy.nas.hosts.local import local_host
 from ctdbpy.nas.kinds.export.kind import hand_over
 from ctdbpy.nas.reconciling import convergence
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
 
 
-def start(event: ScriptEvent) -> None:
+def start(node: Node) -> None:
     """Do what has to precede the servers. Raises CtdbpyError to have the daemon retry `startup`."""
-    before = enabled_scripts(event)
+    before = enabled_scripts(node)
     is_fallback = False
     try:
-        give_back.update_document(event)
-        document = store.read(event)
+        give_back.update_document(node)
+        document = store.read(node)
     except CheckError as error:
         # All nodes have the same document, so none would start.
-        document = store.last_applied(event)
+        document = store.last_applied(node)
         if not document.entries:
             raise
         is_fallback = True
-        event.warnings.append(f"{error}; this node starts with what it has applied last")
-    with local_host(event, is_starting=True) as host:
+        node.warnings.append(f"{error}; this node starts with what it has applied last")
+    with local_host(node, is_starting=True) as host:
         convergence.start(host, document, is_fallback=is_fallback)
 
-    enabled = sorted(set(enabled_scripts(event)) - set(before))
+    enabled = sorted(set(enabled_scripts(node)) - set(before))
     if enabled:
         # The daemon has listed this event's scripts already. It would start new ones in `monitor`, but there
         # a server that fails to start leaves the node healthy.
         raise ServiceError(codes.SERVICES_ENABLED(scripts=" and ".join(enabled)))
 
 
-def apply_and_report(event: ScriptEvent, conditions: list[Condition], *, has_started: bool) -> bool:
+def apply_and_report(node: Node, conditions: list[Condition], *, has_started: bool) -> bool:
     """Bring this node in line with the document, and add what the status has to say.
 
     Returns False if something has to be tried again. Raises CtdbpyError and OSError.
     """
-    with local_host(event) as host:
+    with local_host(node) as host:
         result = convergence.reconcile(host, has_started=has_started)
     conditions += result.conditions
 
     with_schedules = {each.script for each in result.document.with_directories() if each.snapshots}
-    previous_versions.follow(event, is_needed=any(map(event.is_enabled, with_schedules)))
-    membership = completion.finish.function(event)
+    previous_versions.follow(node, is_needed=any(map(node.is_enabled, with_schedules)))
+    membership = completion.finish(node)
     return result.is_complete and (membership is None or membership["is_complete"])
 
 
-def hand_over_exports(event: ScriptEvent) -> None:
+def hand_over_exports(node: Node) -> None:
     """Give the NFS server the document's exports beside a run that may hang. Raises CtdbpyError."""
-    with local_host(event) as host:
+    with local_host(node) as host:
         hand_over(host.nfs, host.cluster.read().prepared())
 
 
-def enabled_scripts(event: ScriptEvent) -> list[str]:
+def enabled_scripts(node: Node) -> list[str]:
     """The names of the event scripts that the daemon runs."""
-    names = (each.stem for each in (event.base / "events" / "legacy").glob("*.script"))
-    return sorted(filter(event.is_enabled, names))
+    names = (each.stem for each in (node.base / "events" / "legacy").glob("*.script"))
+    return sorted(filter(node.is_enabled, names))

@@ -4,16 +4,13 @@
 from __future__ import annotations
 
 import json
-import os
 from collections.abc import Mapping
 from dataclasses import asdict, dataclass
 from typing import Final
 
 from ctdbpy.client import local_copies
 from ctdbpy.client.connection import Connection
-from ctdbpy.config.paths import Paths
-from ctdbpy.runtime.actions import action
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
 from ctdbpy.wire.records import SEQNUM_KEY
 
 DATABASE: Final = "ctdbpy_api.tdb"
@@ -51,10 +48,9 @@ def read_local_copy(connection: Connection) -> dict[bytes, bytes]:
     return local_copies.read(connection, DATABASE)
 
 
-@action("api.grants", script="00.ctdb", needs_trust=False)
-def export_grants(_event: ScriptEvent) -> dict[str, str]:
+def export_grants(node: Node) -> dict[str, str]:
     """The grants, the port's setting and the sequence number, in hexadecimal. They contain no secret."""
-    with Connection(Paths.from_environment(os.environ).socket) as connection:
+    with node.connect() as connection:
         return {
             key.hex(): value.hex()
             for key, value in read_local_copy(connection).items()

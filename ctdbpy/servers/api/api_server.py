@@ -18,16 +18,16 @@ from ipaddress import ip_address
 from pathlib import Path
 from typing import Any, Final
 
-from ctdbpy.client.connection import Connection
 from ctdbpy.client.nodes import Cluster, active
 from ctdbpy.conditions import codes
 from ctdbpy.errors import ClientError, ServiceError
 from ctdbpy.host.unix_socket import peer_credentials
-from ctdbpy.runtime import addresses, commands, configured, jobs, service_control
-from ctdbpy.runtime.actions import action
-from ctdbpy.runtime.event import ScriptEvent
-from ctdbpy.runtime.jobs import Job, Outcome
+from ctdbpy.runtime import addresses, commands, jobs, service_control
+from ctdbpy.runtime.declarations import Outcome
+from ctdbpy.runtime.event import Event
+from ctdbpy.runtime.node import Node
 from ctdbpy.servers.api.api_database import DATABASE, parse_port_setting, read_local_copy
+from ctdbpy.servers.api.subject import KEEP_API_RUNNING, START_TIMEOUT_S
 from ctdbpy.waiting import attempts
 from ctdbpy.wire.constants import RecoveryMode, RunState
 from ctdbpy.wire.controls import Control
@@ -36,58 +36,49 @@ from ctdbpy.wire.records import db_id_of
 UNIT: Final = "ctdbpy-api"
 #: The web UI's socket, beside the daemon's.
 PAGE_SOCKET: Final = "page.socket"
-#: On a busy host, the server needs this long to load gRPC.
-START_TIMEOUT_S: Final = 60.0
 _POLL_INTERVAL_S: Final = 0.5
 _DAEMON_TIMEOUT_S: Final = 5.0
 _STOP_TIMEOUT_S: Final = 30.0
 _ALL_ADDRESSES: Final = ("0.0.0.0", "::")
 
 
-def _inputs(event: ScriptEvent) -> object:
-    with _connect(event) as connection:
-        return connection.try_ask(Control.GET_DB_SEQNUM, db_id_of(DATABASE)), _server_pid(event)
+def inputs(node: Node) -> object:
+    with node.connect(timeout_s=_DAEMON_TIMEOUT_S) as connection:
+        return connection.try_ask(Control.GET_DB_SEQNUM, db_id_of(DATABASE)), _server_pid(node)
 
 
-#: It needs an interval, because a server that starts and dies between two health checks changes no input.
-JOB: Final = Job(
-    "api-server", timeout_s=3 * START_TIMEOUT_S, interval_s=60, inputs=_inputs, retry_s=10, retry_max_s=120
-)
+def run(node: Node, _event: Event) -> None:
+    """Handle `monitor`. A cluster that has never used the API pays nothing for it."""
+    if node.has_database(DATABASE):
+        jobs.follow(node, KEEP_API_RUNNING)
 
 
-def follow(event: ScriptEvent) -> None:
-    """Offer the job at a health check. A cluster that has never used the API pays nothing for it."""
-    if any((event.state / "persistent-databases").glob(f"{DATABASE}.*")):
-        jobs.follow(event, JOB)
-
-
-def ensure_listening(event: ScriptEvent) -> Outcome:
+def ensure_listening(node: Node) -> Outcome:
     """The job: if the port is to be open, start the server, and report if it does not listen."""
-    port = _wanted_port(event)
+    port = _wanted_port(node)
     if port is None:
         return Outcome(None, needs_retry=True)
     if not port:
         return Outcome()
     try:
-        if _server_pid(event) is None:
-            _start(event)
+        if _server_pid(node) is None:
+            _start(node)
     except ServiceError as error:
         return Outcome([codes.WEB_UI_NOT_SERVED(port=port, error=error)], needs_retry=True)
     # Poll, because the kernel does not report when another process begins to listen.
     for _ in attempts(_POLL_INTERVAL_S, START_TIMEOUT_S):
-        if port in open_ports(_endpoints(event)):
+        if port in open_ports(_endpoints(node)):
             return Outcome()
     # The setting may have changed during the wait.
-    conditions = [codes.WEB_UI_NOT_SERVED(port=port, error="")] if _wanted_port(event) == port else None
+    conditions = [codes.WEB_UI_NOT_SERVED(port=port, error="")] if _wanted_port(node) == port else None
     return Outcome(conditions, needs_retry=True)
 
 
-@action("api_server.endpoints", script="00.ctdb", needs_trust=False)
-def endpoints(event: ScriptEvent, *, runs_job: bool = False) -> list[tuple[str, int]]:
+def endpoints(node: Node, *, runs_job: bool = False) -> list[tuple[str, int]]:
     """The addresses and TCP ports on which this node's server listens. runs_job: also trigger the job."""
     if runs_job:
-        jobs.trigger(event, JOB)
-    return _endpoints(event)
+        jobs.trigger(node, KEEP_API_RUNNING)
+    return _endpoints(node)
 
 
 def open_ports(listening: Iterable[Sequence[Any]]) -> set[int]:
@@ -95,10 +86,10 @@ def open_ports(listening: Iterable[Sequence[Any]]) -> set[int]:
     return {port for address, port in listening if address in _ALL_ADDRESSES}
 
 
-def own_ports(event: ScriptEvent) -> set[int]:
+def own_ports(node: Node) -> set[int]:
     """The TCP ports on which this node's server listens. Empty if it hangs."""
     try:
-        return {port for _address, port in _endpoints(event)}
+        return {port for _address, port in _endpoints(node)}
     except OSError:
         return set()
 
@@ -110,27 +101,27 @@ def network_ports(daemon_socket: Path) -> set[int]:
     return {port for address, port in listening if not ip_address(address).is_loopback}
 
 
-def retire(event: ScriptEvent) -> None:
+def retire(node: Node) -> None:
     """Stop the server, whichever way it was started, and do not start it at boot. Raises ServiceError."""
-    if service_control.is_systemd(event):
+    if service_control.is_systemd(node):
         # A host may lack the unit. What counts is that no server is left.
         commands.run(["systemctl", "disable", "--now", UNIT], timeout_s=_STOP_TIMEOUT_S, check=False)
     try:
-        if pid := _server_pid(event):
+        if pid := _server_pid(node):
             with suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGTERM)
         for _ in attempts(_POLL_INTERVAL_S, _STOP_TIMEOUT_S):
-            if _server_pid(event) is None:
+            if _server_pid(node) is None:
                 return
     except OSError as error:
         raise ServiceError(f"cannot stop {UNIT}: {error}") from None
     raise ServiceError(f"cannot stop {UNIT}: it does not exit within {_STOP_TIMEOUT_S:g} s")
 
 
-def _wanted_port(event: ScriptEvent) -> int | None:
+def _wanted_port(node: Node) -> int | None:
     """0 if it is closed. None if this node does not serve, because its copy may then have missed a close."""
     try:
-        with _connect(event) as connection:
+        with node.connect(timeout_s=_DAEMON_TIMEOUT_S) as connection:
             is_serving = (
                 connection.ask(Control.GET_RUNSTATE) == RunState.RUNNING
                 and connection.control(Control.GET_RECMODE).status == RecoveryMode.NORMAL
@@ -141,21 +132,21 @@ def _wanted_port(event: ScriptEvent) -> int | None:
         return None
 
 
-def _start(event: ScriptEvent) -> None:
-    if service_control.is_systemd(event):
+def _start(node: Node) -> None:
+    if service_control.is_systemd(node):
         commands.run(["systemctl", "start", UNIT], timeout_s=START_TIMEOUT_S)
     else:
         # A second server would exit by itself.
         commands.spawn_detached([sys.executable, "-P", "-m", "ctdbpy.api.server"])
 
 
-def _endpoints(event: ScriptEvent) -> list[tuple[str, int]]:
-    pid = _server_pid(event)
+def _endpoints(node: Node) -> list[tuple[str, int]]:
+    pid = _server_pid(node)
     return addresses.listening_endpoints(pid) if pid else []
 
 
-def _server_pid(event: ScriptEvent) -> int | None:
-    return _pid_beside(configured.daemon_socket(event))
+def _server_pid(node: Node) -> int | None:
+    return _pid_beside(node.daemon_socket)
 
 
 def _pid_beside(daemon_socket: Path) -> int | None:
@@ -167,7 +158,3 @@ def _pid_beside(daemon_socket: Path) -> int | None:
         except (FileNotFoundError, ConnectionRefusedError):
             return None
         return peer_credentials(probe).pid
-
-
-def _connect(event: ScriptEvent) -> Connection:
-    return Connection(configured.daemon_socket(event), timeout_s=_DAEMON_TIMEOUT_S)

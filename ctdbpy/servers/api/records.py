@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The records of the API's database: the logins, the certificate authorities, and the browsers' certificate."""
+"""The records of the API's database: the logins, the CAs, and the certificate for browsers."""
 
 from __future__ import annotations
 

@@ -20,15 +20,15 @@ from ctdbpy.conditions import codes, encoding
 from ctdbpy.conditions.condition import Condition, Level
 from ctdbpy.errors import CheckError, CtdbpyError, ServiceError
 from ctdbpy.runtime import checks, jobs
-from ctdbpy.runtime.event import ScriptEvent
-from ctdbpy.runtime.jobs import Job, Outcome
+from ctdbpy.runtime.declarations import Outcome
+from ctdbpy.runtime.node import Node
 from ctdbpy.runtime.state import StateFile
 from ctdbpy.servers.domain import ads, directory, host_files, membership
 from ctdbpy.servers.domain.membership import Membership
+from ctdbpy.servers.domain.subject import CHECK_DOMAIN, CHECK_INTERVAL_S
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.script_reports import format_advice
 
-_INTERVAL_S: Final = 60
 #: A health check waits so long for a new winbindd to reach a controller.
 _FIRST_PING_S: Final = 2.0
 #: As Windows does. DNS servers may scavenge records that were not refreshed for a week.
@@ -70,70 +70,67 @@ _REPORT: Final = StateFile("domain/report", Report)
 _REGISTERED: Final = StateFile("domain/registered", _Registration)
 
 
-def _inputs(event: ScriptEvent) -> list[str] | None:
+def inputs(node: Node) -> list[str] | None:
     """A join or a leave replaces the report, and the job's conditions then have to follow."""
-    report = last_report(event)
+    report = last_report(node)
     if report is None:
         return None
     return [encoding.decode(each).code.name for each in report.get("conditions", ())]
 
 
-JOB: Final = Job("domain", timeout_s=600, interval_s=_INTERVAL_S, inputs=_inputs)
-
-
-def monitor(event: ScriptEvent) -> None:
+def monitor(node: Node) -> None:
     """Pass on the last report, and start a check if one is due."""
-    interval_s = event.option_int("CTDB_DOMAIN_CHECK_INTERVAL", _INTERVAL_S, minimum=1)
-    jobs.follow(event, replace(JOB, interval_s=interval_s))
+    interval_s = node.option_int("CTDB_DOMAIN_CHECK_INTERVAL", CHECK_INTERVAL_S, minimum=1)
+    jobs.follow(node, replace(CHECK_DOMAIN, interval_s=interval_s))
 
 
-def check_in_background(event: ScriptEvent) -> Outcome:
+def check_in_background(node: Node) -> Outcome:
     """The job. While users cannot log in, each health check repeats it."""
-    report = check(event)
+    report = check(node)
     conditions = [encoding.decode(each) for each in report["conditions"]]
     return Outcome(conditions, needs_retry=bool(report["error"]))
 
 
-def has_reached_controller(event: ScriptEvent, pid: int) -> bool:
+def has_reached_controller(node: Node, pid: int) -> bool:
     """Whether the winbindd with this pid has reached a controller since it has started.
 
     Until then it cannot map any user, and makes the servers wait. The first call asks it, so that a node
     which starts in a sound domain loses no time. Later ones go by the reports.
     """
-    contact = _CONTACT.read(event)
+    contact = _CONTACT.read(node)
     if contact is None or contact.pid != pid:
         contact = _Contact(pid, time.time(), has_reached=bool(directory.ping(_FIRST_PING_S)))
         if not contact.has_reached:
-            jobs.trigger(event, JOB)
-    elif not contact.has_reached and (report := last_report(event)):
+            jobs.trigger(node, CHECK_DOMAIN)
+    elif not contact.has_reached and (report := last_report(node)):
         is_recent = report["time_s"] > contact.since_s
         contact = replace(contact, has_reached=is_recent and bool(report["controller"]))
-    _CONTACT.try_write(event, contact)
+    _CONTACT.try_write(node, contact)
     return contact.has_reached
 
 
-def last_report(event: ScriptEvent) -> Report | None:
+def last_report(node: Node) -> Report | None:
     """None if no check has finished yet."""
-    return _REPORT.read(event)
+    return _REPORT.read(node)
 
 
-def discard_report(event: ScriptEvent) -> None:
+def discard_report(node: Node) -> None:
     """Forget the results for an earlier membership."""
-    _REPORT.delete(event)
-    _REGISTERED.delete(event)
+    _REPORT.delete(node)
+    _REGISTERED.delete(node)
 
 
-def check(event: ScriptEvent) -> Report:
+def check(node: Node) -> Report:
     """Check now, and save the report."""
-    with checks.locked(event.state_dir("domain") / "lock"):
+    with checks.locked(node.state_dir("domain") / "lock"):
         report = Report(time_s=0.0, controller="", error="", warnings=[], conditions=[])
         try:
             if ads.configured_realm(parameters := ads.global_parameters()):
-                _check_member(event, parameters, report)
+                _check_member(node, parameters, report)
         except (CtdbpyError, OSError) as error:
             _add(report, codes.CHECK_FAILED(error=f"cannot check the domain: {error}"))
         report["time_s"] = time.time()
-        _REPORT.write(event, report)
+        _REPORT.write(node, report)
     return report
 
 
@@ -143,8 +140,8 @@ def public_addresses(connection: Connection) -> list[str]:
     return sorted({each.address.host for pnn in nodes for each in addresses_of(connection, pnn)})
 
 
-def _check_member(event: ScriptEvent, parameters: Mapping[str, str], report: Report) -> None:
-    record = membership.read(event)
+def _check_member(node: Node, parameters: Mapping[str, str], report: Report) -> None:
+    record = membership.read(node)
     if record and record["is_complete"]:
         # A DHCP client may have rewritten resolv.conf.
         host_files.set_dns_servers(record["realm"], record["dns_servers"])
@@ -155,7 +152,7 @@ def _check_member(event: ScriptEvent, parameters: Mapping[str, str], report: Rep
         _add(report, error)
     elif record and record["is_complete"] and record["registers_dns"]:
         try:
-            _update_dns(event, record)
+            _update_dns(node, record)
         except ServiceError as failure:
             _add(report, codes.DOMAIN_DNS_FAILING(name=membership.dns_name(record), error=failure))
 
@@ -208,13 +205,13 @@ def _test_machine_password(parameters: Mapping[str, str]) -> None:
         ads.run("kerberos", "kinit", "--machine-pass", environ=environ)
 
 
-def _update_dns(event: ScriptEvent, record: Membership) -> None:
-    with membership.connect(event) as connection:
+def _update_dns(node: Node, record: Membership) -> None:
+    with membership.connect(node) as connection:
         if connection.try_ask(Control.GET_LEADER) != connection.pnn:
-            _REGISTERED.delete(event)  # The leader may register other addresses meanwhile.
+            _REGISTERED.delete(node)  # The leader may register other addresses meanwhile.
             return
         addresses = public_addresses(connection)
     current = _Registration(addresses, day=time.time() // _DNS_REFRESH_S)
-    if addresses and _REGISTERED.read(event) != current:
+    if addresses and _REGISTERED.read(node) != current:
         ads.register(membership.dns_name(record), addresses)
-        _REGISTERED.write(event, current)
+        _REGISTERED.write(node, current)

@@ -16,9 +16,11 @@ from ctdbpy.client import databases
 from ctdbpy.conditions import codes
 from ctdbpy.errors import CtdbpyError, ServiceError
 from ctdbpy.runtime import checks, jobs
-from ctdbpy.runtime.event import ScriptEvent
-from ctdbpy.runtime.jobs import Job, Outcome
+from ctdbpy.runtime.declarations import Outcome
+from ctdbpy.runtime.event import Event
+from ctdbpy.runtime.node import Node
 from ctdbpy.servers.domain import ads, membership
+from ctdbpy.servers.domain.subject import UPDATE_KEYTABS
 from ctdbpy.wire.controls import Control
 
 #: Samba has these parameters since 4.21.
@@ -27,29 +29,29 @@ _SYNC_SCRIPT: Final = "sync machine password script"
 _TIMEOUT_S: Final = 120.0
 
 
-def run(event: ScriptEvent) -> None:
+def run(node: Node, event: Event) -> None:
     """Handle an event. A job does the update, because a domain controller may be slow."""
     if event.name == "monitor":
-        jobs.follow(event, JOB)
+        jobs.follow(node, UPDATE_KEYTABS)
     elif event.name == "startup":
         # The script may have been disabled for a while.
-        with checks.tolerate_check_errors(event):
-            jobs.trigger(event, JOB)
+        with checks.tolerate_check_errors(node):
+            jobs.trigger(node, UPDATE_KEYTABS)
 
 
-def update(event: ScriptEvent) -> Outcome:
+def update(node: Node) -> Outcome:
     """Write the keytabs."""
     try:
-        _update(event.state_dir("keytabs"))
+        _update(node.state_dir("keytabs"))
     except (CtdbpyError, OSError) as error:
         return Outcome([codes.KEYTABS_FAILING(error=str(error))], needs_retry=True)
     return Outcome()
 
 
-def secrets_seqnum(event: ScriptEvent) -> int:
+def secrets_seqnum(node: Node) -> int:
     """0 if it is unknown, as before Samba's first start."""
     try:
-        with membership.connect(event) as connection:
+        with membership.connect(node) as connection:
             return int(
                 connection.ask(
                     Control.GET_DB_SEQNUM, databases.find_database(connection, "secrets.tdb").db_id
@@ -57,9 +59,6 @@ def secrets_seqnum(event: ScriptEvent) -> int:
             )
     except CtdbpyError:
         return 0
-
-
-JOB: Final = Job("keytabs", timeout_s=300, inputs=secrets_seqnum)
 
 
 def _update(state_dir: Path) -> None:

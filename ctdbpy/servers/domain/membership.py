@@ -13,8 +13,7 @@ from ctdbpy.client.connection import Connection
 from ctdbpy.client.presence import local_path
 from ctdbpy.client.transactions import Transaction
 from ctdbpy.errors import ServiceError
-from ctdbpy.runtime import configured
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
 from ctdbpy.wire.constants import DbFlag
 from ctdbpy.wire.records import RecordHeader
 
@@ -81,14 +80,14 @@ def validate(membership: Membership) -> None:
             raise ServiceError(f"cannot use the DNS server {server!r}: give its IP address") from None
 
 
-def connect(event: ScriptEvent) -> Connection:
+def connect(node: Node) -> Connection:
     """A connection to this node's daemon. Raises ClientError."""
-    return Connection(configured.daemon_socket(event), timeout_s=_TIMEOUT_S)
+    return node.connect(timeout_s=_TIMEOUT_S)
 
 
-def read(event: ScriptEvent) -> Membership | None:
+def read(node: Node) -> Membership | None:
     """This node's copy of the record. None if `domain join` was not used. Raises CtdbpyError."""
-    with connect(event) as connection:
+    with connect(node) as connection:
         if local_path(connection, _DATABASE) is None:
             return None
         database = databases.find_database(connection, _DATABASE)
@@ -96,11 +95,11 @@ def read(event: ScriptEvent) -> Membership | None:
             return _parse((tdb.fetch(_KEY) or b"")[RecordHeader.SIZE :])
 
 
-def replace(event: ScriptEvent, old: Membership | None, new: Membership | None) -> None:
+def replace(node: Node, old: Membership | None, new: Membership | None) -> None:
     """Replace the record on all nodes, unless another command has changed it. Raises CtdbpyError."""
     if new:
         validate(new)
-    with connect(event) as connection:
+    with connect(node) as connection:
         database = databases.attach(connection, _DATABASE, DbFlag.PERSISTENT)
         with Transaction(connection, database, limit_s=_TIMEOUT_S) as transaction:
             if _parse(transaction.fetch(_KEY)) != old:

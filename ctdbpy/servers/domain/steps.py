@@ -10,8 +10,7 @@ from typing import Final, TypedDict
 from ctdbpy.client.addresses import parse_address
 from ctdbpy.errors import ServiceError
 from ctdbpy.runtime import commands
-from ctdbpy.runtime.actions import action
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
 from ctdbpy.servers.domain import ads, follower, health, host_files, membership, settings, winbind
 from ctdbpy.servers.domain.ads import Login
 from ctdbpy.servers.domain.follower import WINBIND
@@ -46,51 +45,46 @@ class Discovery(TypedDict):
     is_local: bool
 
 
-@action("domain.inspect", script=WINBIND, needs_trust=False)
-def inspect(event: ScriptEvent) -> NodeState:
+def inspect(node: Node) -> NodeState:
     """Describe this node, without waiting for a domain controller."""
     parameters = ads.global_parameters() if testparm.is_installed() else {}
-    record = membership.read(event)
+    record = membership.read(node)
     return NodeState(
         is_changing=bool(record and not record["is_complete"]),
         realm=ads.configured_realm(parameters),
         workgroup=parameters.get("workgroup", ""),
         name=parameters.get("netbios name", ""),
-        is_monitored=event.is_enabled(WINBIND),
-        has_winbindd=winbind.is_running(event),
+        is_monitored=node.is_enabled(WINBIND),
+        has_winbindd=winbind.is_running(node),
         registers_dns=bool(record and record["registers_dns"]),
-        report=health.last_report(event) if event.is_enabled(WINBIND) else None,
+        report=health.last_report(node) if node.is_enabled(WINBIND) else None,
     )
 
 
-@action("domain.read", script=WINBIND)
-def read_record(event: ScriptEvent) -> Membership | None:
+def read_record(node: Node) -> Membership | None:
     """See `membership.read`."""
-    return membership.read(event)
+    return membership.read(node)
 
 
-@action("domain.replace", script=WINBIND)
-def replace_record(event: ScriptEvent, *, old: Membership | None, new: Membership | None) -> None:
+def replace_record(node: Node, *, old: Membership | None, new: Membership | None) -> None:
     """See `membership.replace`."""
-    membership.replace(event, old, new)
+    membership.replace(node, old, new)
 
 
-@action("domain.check-host", script=WINBIND)
-def check_host(event: ScriptEvent, *, name: str, is_member: bool) -> None:
+def check_host(node: Node, *, name: str, is_member: bool) -> None:
     """Fail if this node cannot take part in a join."""
     follower.require_packages()
-    if not event.is_enabled("00.ctdb"):
+    if not node.is_enabled("00.ctdb"):
         raise ServiceError("the event script 00.ctdb is not enabled")
     if name.lower() == socket.gethostname().partition(".")[0].lower():
         raise ServiceError(f"{name!r} is this host's name, but the cluster needs a name of its own")
-    if not is_member and setup.inspect.function(event)["is_member"]:
+    if not is_member and setup.inspect(node)["is_member"]:
         raise ServiceError(
             "Samba was set up for a domain by hand; use 'net ads join', or remove those settings"
         )
 
 
-@action("domain.discover", script=WINBIND)
-def discover(_event: ScriptEvent, *, record: Membership) -> Discovery:
+def discover(_node: Node, *, record: Membership) -> Discovery:
     """Use the domain's DNS servers, locate a controller, and compare the clocks."""
     overrides = settings.identity(record)
     host_files.set_dns_servers(record["realm"], record["dns_servers"])
@@ -113,8 +107,7 @@ def discover(_event: ScriptEvent, *, record: Membership) -> Discovery:
     return Discovery(workgroup=workgroup, addresses=addresses, is_local=is_local)
 
 
-@action("domain.has-account", script=WINBIND)
-def has_account(_event: ScriptEvent, *, record: Membership, login: Login) -> bool:
+def has_account(_node: Node, *, record: Membership, login: Login) -> bool:
     """Log in, and look for the computer account."""
     query = f"(sAMAccountName={record['name']}$)"
     try:
@@ -124,8 +117,7 @@ def has_account(_event: ScriptEvent, *, record: Membership, login: Login) -> boo
     return "Got 0 replies" not in output
 
 
-@action("domain.join", script=WINBIND)
-def join(_event: ScriptEvent, *, record: Membership, login: Login, ou: str) -> None:
+def join(_node: Node, *, record: Membership, login: Login, ou: str) -> None:
     """Create the computer account or reset its password. secrets.tdb carries that to all nodes."""
     arguments = ["join", "--no-dns-updates", f"dnshostname={membership.dns_name(record)}"]
     arguments += [f"createcomputer={ou}"] if ou else []
@@ -137,8 +129,7 @@ def join(_event: ScriptEvent, *, record: Membership, login: Login, ou: str) -> N
     )
 
 
-@action("domain.leave", script=WINBIND)
-def leave(_event: ScriptEvent, *, record: Membership, login: Login) -> bool:
+def leave(_node: Node, *, record: Membership, login: Login) -> bool:
     """Delete the computer account and its password. Returns False if the user could only disable it."""
     overrides = settings.identity(record) | _CLUSTERED
     return "Deleted account" in ads.run(
@@ -146,58 +137,50 @@ def leave(_event: ScriptEvent, *, record: Membership, login: Login) -> bool:
     )
 
 
-@action("domain.register", script=WINBIND)
-def register(_event: ScriptEvent, *, record: Membership, addresses: list[str]) -> None:
+def register(_node: Node, *, record: Membership, addresses: list[str]) -> None:
     """Replace the addresses of the cluster's name in DNS."""
     membership.validate(record)
     ads.register(membership.dns_name(record), [parse_address(each).host for each in addresses])
 
 
-@action("domain.free-name", script=WINBIND)
-def free_name(_event: ScriptEvent, *, record: Membership, login: Login) -> None:
+def free_name(_node: Node, *, record: Membership, login: Login) -> None:
     """See `ads.delete_dns_tombstone`."""
     membership.validate(record)
     ads.delete_dns_tombstone(record["name"], login)
 
 
-@action("domain.plan-settings", script=WINBIND)
-def plan_settings(_event: ScriptEvent, *, record: Membership) -> dict[str, str | None]:
+def plan_settings(_node: Node, *, record: Membership) -> dict[str, str | None]:
     """See `settings.to_replace`."""
     return settings.to_replace(record)
 
 
-@action("domain.store-settings", script=WINBIND)
-def store_settings(event: ScriptEvent, *, record: Membership, is_member: bool) -> None:
+def store_settings(node: Node, *, record: Membership, is_member: bool) -> None:
     """See `settings.store`."""
-    if is_member and membership.read(event) is None:
+    if is_member and membership.read(node) is None:
         raise ServiceError("the join has been given up")
     settings.store(record, is_member=is_member)
 
 
-@action("domain.apply", script=WINBIND)
-def apply(event: ScriptEvent, *, record: Membership) -> None:
+def apply(node: Node, *, record: Membership) -> None:
     """`node.apply` for the commands of older releases."""
     membership.validate(record)
-    follower.apply(event, record)
+    follower.apply(node, record)
 
 
-@action("domain.follow", script=WINBIND)
-def follow(event: ScriptEvent) -> None:
+def follow(node: Node) -> None:
     """See `node.follow`."""
-    follower.follow(event, membership.read(event))
+    follower.follow(node, membership.read(node))
 
 
-@action("domain.reconnect", script=WINBIND)
-def reconnect(event: ScriptEvent) -> None:
+def reconnect(node: Node) -> None:
     """Restart winbindd, which may have given up on the domain. SMB clients stay connected."""
     ads.clear_negative_cache()
-    follower.restart(event, [WINBIND])
+    follower.restart(node, [WINBIND])
 
 
-@action("domain.check", script=WINBIND)
-def check(event: ScriptEvent) -> None:
+def check(node: Node) -> None:
     """Fail unless domain users can log in on this node."""
-    report = health.check(event)
+    report = health.check(node)
     if report["error"] or not report["controller"]:
         reason = report["error"] or "; ".join(report["warnings"]) or "Samba is not configured for the domain"
         raise ServiceError(reason.partition("; repair")[0])

@@ -26,19 +26,18 @@ from typing import Final
 from ctdbpy.conditions import codes
 from ctdbpy.errors import CtdbpyError, ServiceError
 from ctdbpy.runtime import commands, supervisor
-from ctdbpy.runtime.event import ScriptEvent
-from ctdbpy.runtime.jobs import Job, Outcome
+from ctdbpy.runtime.declarations import Outcome
+from ctdbpy.runtime.node import Node
 from ctdbpy.runtime.state import StateFile
 from ctdbpy.servers.domain import directory
 from ctdbpy.servers.domain.directory import domain_of
+from ctdbpy.servers.domain.subject import GROUPS_INTERVAL_S
 from ctdbpy.servers.facts.domain_accounts import DOMAIN_SID
 from ctdbpy.servers.smb import configuration_cache
 from ctdbpy.servers.smb.domain_state import GROUPS_CHANGED_S
 from ctdbpy.servers.smb.smb_conf import SambaConfiguration
 from ctdbpy.store.tdb import Tdb
 
-#: With winbindd's cache of five minutes, a change counts within ten.
-_INTERVAL_S: Final = 90
 #: A user who logs in again and again costs only one query in this time.
 _ASK_AGAIN_S: Final = 180
 #: After a wave of logins, a run leaves further records to the next one.
@@ -70,38 +69,35 @@ class _Memory:
 _MEMORY: Final = StateFile("domain/user-groups", _Memory)
 
 
-def _checksum_of_logins(event: ScriptEvent) -> int | None:
-    configuration = configuration_cache.load(event)
+def checksum_of_logins(node: Node) -> int | None:
+    configuration = configuration_cache.load(node)
     with suppress(OSError):
         return zlib.crc32(_logins_file(configuration).read_bytes()) if configuration else None
     return None
 
 
-JOB: Final = Job("user-groups", timeout_s=900, interval_s=_INTERVAL_S, inputs=_checksum_of_logins)
-
-
-def run(event: ScriptEvent) -> Outcome:
+def run(node: Node) -> Outcome:
     """The job. The check of the domain reports a controller that is away."""
-    configuration = configuration_cache.load(event)
+    configuration = configuration_cache.load(node)
     if configuration is None or not directory.is_member(configuration):
         return Outcome()
-    memory = _MEMORY.read(event) or _Memory()
+    memory = _MEMORY.read(node) or _Memory()
     conditions = []
     try:
-        _refresh(event, configuration, memory)
+        _refresh(node, configuration, memory)
     except CtdbpyError as error:
         # Meanwhile winbindd may give the NFS server only a user's primary group.
         memory.is_suspect = True
         if not isinstance(error, directory.NoController) and directory.ping():
             conditions.append(codes.CHECK_FAILED(error=f"cannot renew the groups of domain users: {error}"))
-    _MEMORY.try_write(event, memory)
+    _MEMORY.try_write(node, memory)
     if memory.refused:
         first = min(memory.refused.values())
         conditions.append(codes.DOMAIN_GROUPS_STALE(count=len(memory.refused), error=first))
     return Outcome(conditions)
 
 
-def _refresh(event: ScriptEvent, configuration: SambaConfiguration, memory: _Memory) -> None:
+def _refresh(node: Node, configuration: SambaConfiguration, memory: _Memory) -> None:
     logins = _read_sids(_logins_file(configuration), b"")
     memory.refused = {sid: reason for sid, reason in memory.refused.items() if sid in logins}
     now_s = time.monotonic()
@@ -109,10 +105,10 @@ def _refresh(event: ScriptEvent, configuration: SambaConfiguration, memory: _Mem
     due = logins - memory.asked_s.keys()
 
     served: set[str] = set()
-    if event.is_enabled(_NFS):
+    if node.is_enabled(_NFS):
         answers = Path(configuration.text("global", "state directory"), "winbindd_cache.tdb")
         served = {*memory.groups, *logins, *_read_sids(answers, b"UG/")}
-    if now_s - memory.compared_s < _INTERVAL_S / 2:
+    if now_s - memory.compared_s < GROUPS_INTERVAL_S / 2:
         served -= memory.groups.keys()
     elif served:
         memory.compared_s = now_s
@@ -124,8 +120,8 @@ def _refresh(event: ScriptEvent, configuration: SambaConfiguration, memory: _Mem
     _compare_groups(served, directory.own_domain_sid(configuration), memory)
     if memory.is_suspect:
         directory.require_controller(configuration)  # Without one, the server could not look them up again.
-        GROUPS_CHANGED_S.write(event, time.time())
-        supervisor.request_check(event)
+        GROUPS_CHANGED_S.write(node, time.time())
+        supervisor.request_check(node)
         memory.is_suspect = False
 
 

@@ -16,7 +16,8 @@ from ctdbpy.config.paths import ISCSI_FILE
 from ctdbpy.config.services.iscsi_model import IscsiConfig, Target
 from ctdbpy.errors import ConfigError, ServiceError
 from ctdbpy.runtime import addresses, configured, state
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.event import Event
+from ctdbpy.runtime.node import Node
 from ctdbpy.servers.facts.portals import WILDCARDS
 from ctdbpy.servers.iscsi import health, launch, portal_addresses, supervisor_client
 from ctdbpy.servers.iscsi.stgt import PORT
@@ -35,46 +36,49 @@ _REPORTED_MAX: Final = 5
 _UNKNOWN_STATUS: Final = {"phase": "unknown", "standing": False}
 
 
-def run(event: ScriptEvent) -> None:
+def run(node: Node, event: Event) -> None:
     """Handle an event. Does nothing on a node without targets. Raises ServiceError or ConfigError."""
-    handler = {
-        "startup": _startup,
-        "monitor": _monitor,
-        "takeip": _take_ip,
-        "updateip": _take_ip,
-        "releaseip": _release_ip,
-        "ipreallocated": _ip_reallocated,
-        "shutdown": _shutdown,
-        "storagelost": _shutdown,
-        "watch-mounts": _on_mounts_changed,
-    }.get(event.name)
-    if handler is not None:
-        handler(event)
+    match event.name:
+        case "startup":
+            _startup(node)
+        case "monitor":
+            _monitor(node)
+        case "takeip" | "updateip":
+            _take_ip(node, _address(event))
+        case "releaseip":
+            _release_ip(node, _address(event))
+        case "ipreallocated":
+            _ip_reallocated(node)
+        case "shutdown" | "storagelost":
+            _shutdown(node)
+        case "watch-mounts":
+            _on_mounts_changed(node)
+        case _:
+            pass  # other events are ignored
 
 
-def _startup(event: ScriptEvent) -> None:
-    directory = _directory(event)
+def _startup(node: Node) -> None:
+    directory = _directory(node)
     _kill_all(directory)
-    declaration = _load(event)
+    declaration = _load(node)
     if declaration is None:
         (directory / "declared.json").unlink(missing_ok=True)
         return
     _check_programs()
-    _save_declaration(event, declaration)
-    supervisor_client.ensure_running(directory)
+    _save_declaration(node, declaration)
+    supervisor_client.ensure_running(node, directory)
 
 
-def _take_ip(event: ScriptEvent) -> None:
-    directory = _directory(event)
+def _take_ip(node: Node, address: str) -> None:
+    directory = _directory(node)
     if supervisor_client.read_declaration(directory):
-        supervisor_client.ensure_running(directory)
-        supervisor_client.send_request(directory, f"take {_address(event)}")
+        supervisor_client.ensure_running(node, directory)
+        supervisor_client.send_request(directory, f"take {address}")
 
 
-def _release_ip(event: ScriptEvent) -> None:
+def _release_ip(node: Node, address: str) -> None:
     """Stop the address's tgtd. Raises ServiceError if the tgtd may still write to its LUNs."""
-    address = _address(event)
-    directory = _directory(event)
+    directory = _directory(node)
     lock_file = supervisor_client.lock_files(directory).get(address)
     if lock_file is None:
         return
@@ -82,38 +86,40 @@ def _release_ip(event: ScriptEvent) -> None:
         try:
             supervisor_client.send_request(directory, f"release {address}")
         except ServiceError as error:
-            event.warnings.append(str(error))
+            node.warnings.append(str(error))
             # Kill a supervisor that does not answer, so that later addresses do not wait for it, too.
             supervisor_client.kill(directory / "keeper", "the iSCSI supervisor")
     supervisor_client.kill(lock_file, f"the tgtd of '{address}'")
 
 
-def _ip_reallocated(event: ScriptEvent) -> None:
+def _ip_reallocated(node: Node) -> None:
     """Serve the targets as the file declares them now. Additions interrupt no address.
 
     An invalid file does not make the takeover run fail. The targets declared before are then still served.
     """
-    directory = _directory(event)
+    directory = _directory(node)
     try:
-        declaration = _load(event)
+        declaration = _load(node)
         if declaration is not None:
-            _save_declaration(event, declaration)
+            _save_declaration(node, declaration)
         elif supervisor_client.read_declaration(directory):
             _kill_all(directory)
             (directory / "declared.json").unlink()
     except (ConfigError, ServiceError) as error:
-        event.warnings.append(str(error))
-    if supervisor_client.read_declaration(directory) and not supervisor_client.ensure_running(directory):
+        node.warnings.append(str(error))
+    if supervisor_client.read_declaration(directory) and not supervisor_client.ensure_running(
+        node, directory
+    ):
         supervisor_client.send_request(directory, "load", timeout_s=LOAD_TIMEOUT_S)
 
 
-def _shutdown(event: ScriptEvent) -> None:
-    _kill_all(_directory(event))
+def _shutdown(node: Node) -> None:
+    _kill_all(_directory(node))
 
 
-def _directory(event: ScriptEvent) -> Path:
+def _directory(node: Node) -> Path:
     """The supervisor's directory. It survives a daemon restart, so that orphaned tgtds can be found."""
-    return event.state / "lasting" / "iscsi"
+    return node.state / "lasting" / "iscsi"
 
 
 def _kill_all(directory: Path) -> None:
@@ -123,7 +129,7 @@ def _kill_all(directory: Path) -> None:
         supervisor_client.kill(lock_file, f"the tgtd of '{address}'")
 
 
-def _address(event: ScriptEvent) -> str:
+def _address(event: Event) -> str:
     """The address in the event's arguments: the last but one, before its mask."""
     if len(event.arguments) < 3:
         raise ServiceError(f"cannot do '{event.name}': it needs an interface, an address and its mask bits")
@@ -133,41 +139,41 @@ def _address(event: ScriptEvent) -> str:
 # -- monitor ------------------------------------------------------------------------------------------------
 
 
-def _on_mounts_changed(event: ScriptEvent) -> None:
+def _on_mounts_changed(node: Node) -> None:
     from ctdbpy.servers.iscsi import lun_storage
 
-    lun_storage.on_mounts_changed(event, _files(IscsiConfig(declared_targets(event))))
+    lun_storage.on_mounts_changed(node, _files(IscsiConfig(declared_targets(node))))
 
 
-def _monitor(event: ScriptEvent) -> None:
+def _monitor(node: Node) -> None:
     # Imported here, because it would delay the events of a failover.
     from ctdbpy.servers.iscsi import lun_storage
 
-    directory = _directory(event)
+    directory = _directory(node)
     declared = supervisor_client.read_declaration(directory)
-    timeout_s = _timeout_s(event)
+    timeout_s = _timeout_s(node)
     try:
-        declaration = _load(event)
+        declaration = _load(node)
     except (ConfigError, ServiceError) as error:
         if not declared:
             raise
-        event.warnings.append(f"{error}; until this is corrected, the earlier targets are served")
+        node.warnings.append(f"{error}; until this is corrected, the earlier targets are served")
     else:
         if declared and (declaration is None or declared != declaration.to_json()):
-            event.warnings.append("the iSCSI targets have changed: run 'ctdb ipreallocate' to apply that")
-        _report_unknown_addresses(event)
+            node.warnings.append("the iSCSI targets have changed: run 'ctdb ipreallocate' to apply that")
+        _report_unknown_addresses(node)
     served = IscsiConfig.from_json(declared) if declared else IscsiConfig(())
     files = _files(served)
-    faults = lun_storage.check(event, files, directory)
+    faults = lun_storage.check(node, files, directory)
     if not declared:
         return  # Nothing is served before `startup` or the next `ipreallocated`.
     unfit = _find_unfit(files, faults)
     reasons = unfit | {file: fault.reason.text for file, fault in faults.items()}
     for file in list(reasons)[:_REPORTED_MAX]:
         because = faults[file].reason if file in faults else None
-        event.conditions.append(codes.LUN_NOT_SERVED(file=file, error=reasons[file], because=because))
-    if supervisor_client.ensure_running(directory):
-        event.warnings.append("the iSCSI supervisor had exited, and was restarted")
+        node.conditions.append(codes.LUN_NOT_SERVED(file=file, error=reasons[file], because=because))
+    if supervisor_client.ensure_running(node, directory):
+        node.warnings.append("the iSCSI supervisor had exited, and was restarted")
     portals = _portal_statuses(directory, timeout_s)
     for address, targets in served.by_address().items():
         portal = portals.get(address, _UNKNOWN_STATUS)
@@ -181,10 +187,10 @@ def _monitor(event: ScriptEvent) -> None:
                 )
                 continue
             for file in sorted(portal["left_out"].keys() - reasons.keys())[:1]:
-                event.conditions.append(codes.LUN_NOT_SERVED(file=file, error=portal["left_out"][file]))
+                node.conditions.append(codes.LUN_NOT_SERVED(file=file, error=portal["left_out"][file]))
                 supervisor_client.send_request(directory, "load", timeout_s=LOAD_TIMEOUT_S)
         try:
-            _check_portal(event, address, targets, portal, timeout_s, without=faults)
+            _check_portal(node, address, targets, portal, timeout_s, without=faults)
         except ServiceError:
             # Ask again. The address may have moved to another node meanwhile, or its tgtd may just be
             # starting again.
@@ -207,12 +213,12 @@ def _find_unfit(files: list[str], faults: Mapping[str, Fault]) -> dict[str, str]
     return unfit
 
 
-def _report_unknown_addresses(event: ScriptEvent) -> None:
+def _report_unknown_addresses(node: Node) -> None:
     """Each node leaves out the targets at addresses that it cannot have, but some node has to serve them."""
-    if configured.has_cluster_file(event) and (managed := load_managed(event)):
-        known = {*addresses.public_of_cluster(event), *portal_addresses.of_host(event)}
+    if configured.has_cluster_file(node) and (managed := load_managed(node)):
+        known = {*addresses.public_of_cluster(node), *portal_addresses.of_host(node)}
         for each in [each for each in managed.targets if each.address not in known][:_REPORTED_MAX]:
-            event.conditions.append(codes.TARGET_ADDRESS_UNKNOWN(target=each.name, address=each.address))
+            node.conditions.append(codes.TARGET_ADDRESS_UNKNOWN(target=each.name, address=each.address))
 
 
 def _portal_statuses(directory: Path, timeout_s: float) -> dict[str, Any]:
@@ -225,7 +231,7 @@ def _portal_statuses(directory: Path, timeout_s: float) -> dict[str, Any]:
 
 
 def _check_portal(
-    event: ScriptEvent,
+    node: Node,
     address: str,
     targets: tuple[Target, ...],
     portal: dict[str, Any],
@@ -243,7 +249,7 @@ def _check_portal(
             )
         case "waiting":
             # Only warn: moving the address would not help, as another node would wait for the same lock.
-            event.warnings.append(portal["reason"])
+            node.warnings.append(portal["reason"])
         case "idle" | "unknown" if portal["standing"]:
             raise ServiceError(
                 f"cannot serve '{address}': it is on this node, but was released; run 'ctdb ipreallocate'"
@@ -255,7 +261,7 @@ def _check_portal(
                 )
             health.discover(WILDCARDS.get(address, address), PORT, timeout_s=timeout_s)
             if portal["reason"]:
-                event.warnings.append(portal["reason"])  # A new LUN could not be added yet.
+                node.warnings.append(portal["reason"])  # A new LUN could not be added yet.
             # Supervisors of earlier releases report no lockers: their tgtd has all locks.
             files = (lun.file for target in targets for lun in target.luns)
             for file, pid in portal.get("lockers", dict.fromkeys(files, portal["pid"])).items():
@@ -281,21 +287,21 @@ def _check_lock(address: str, file: str, pid: int) -> None:
 # -- what there is to serve ---------------------------------------------------------------------------------
 
 
-def managed_file(event: ScriptEvent) -> Path:
+def managed_file(node: Node) -> Path:
     """The targets of the desired state, in the format of iscsi.yaml. The node's reconciler writes it."""
-    return state.persistent_path(event, MANAGED_FILE)
+    return state.persistent_path(node, MANAGED_FILE)
 
 
-def load_managed(event: ScriptEvent) -> IscsiConfig | None:
+def load_managed(node: Node) -> IscsiConfig | None:
     """The targets of the desired state, None if there are none. Raises ConfigError."""
     from ctdbpy.config.services.iscsi_targets import load
 
-    return load(managed_file(event))
+    return load(managed_file(node))
 
 
-def declared_targets(event: ScriptEvent) -> tuple[Target, ...]:
+def declared_targets(node: Node) -> tuple[Target, ...]:
     """The targets that the supervisor was last given."""
-    text = supervisor_client.read_declaration(_directory(event))
+    text = supervisor_client.read_declaration(_directory(node))
     return IscsiConfig.from_json(text).targets if text else ()
 
 
@@ -311,13 +317,13 @@ def merge(by_hand: IscsiConfig | None, managed: IscsiConfig) -> IscsiConfig:
     return replace(managed, targets=(*own, *managed.targets))
 
 
-def wait_served(event: ScriptEvent, name: str, files: set[str], sizes: Mapping[str, int]) -> None:
+def wait_served(node: Node, name: str, files: set[str], sizes: Mapping[str, int]) -> None:
     """If this node has a target's address, wait until it serves these LUNs. Raises ServiceError.
 
     sizes: by file, the bytes that initiators are to see. For a file that has grown, tgtd is restarted: to
     reopen the file would drop its lock.
     """
-    directory, declared = _directory(event), _load(event)
+    directory, declared = _directory(node), _load(node)
     target = next((each for each in (declared.targets if declared else ()) if each.name == name), None)
     if target is None:
         return
@@ -353,21 +359,21 @@ def _has_grown(portal: dict[str, Any], sizes: Mapping[str, int]) -> bool:
     )
 
 
-def _load(event: ScriptEvent) -> IscsiConfig | None:
+def _load(node: Node) -> IscsiConfig | None:
     """All targets whose addresses this node may have. Raises as `load_by_hand`."""
-    by_hand = load_by_hand(event)
-    if (managed := load_managed(event)) is None:
+    by_hand = load_by_hand(node)
+    if (managed := load_managed(node)) is None:
         return by_hand
-    if portal_addresses.is_only_node(event):
+    if portal_addresses.is_only_node(node):
         # The host may get its own address only later. The supervisor notices that.
         return merge(by_hand, managed)
-    known = addresses.public(event)
+    known = addresses.public(node)
     return merge(
         by_hand, replace(managed, targets=tuple(each for each in managed.targets if each.address in known))
     )
 
 
-def load_by_hand(event: ScriptEvent) -> IscsiConfig | None:
+def load_by_hand(node: Node) -> IscsiConfig | None:
     """The targets in iscsi.yaml whose addresses this node may have.
 
     None if there is no file and CTDB_ISCSI_TARGETS is not set. Raises ConfigError if the file is wrong,
@@ -376,43 +382,43 @@ def load_by_hand(event: ScriptEvent) -> IscsiConfig | None:
     # Imported here: it takes 50 ms, which events that move addresses must not spend.
     from ctdbpy.config.services.iscsi_targets import load
 
-    targets_file = event.option("CTDB_ISCSI_TARGETS")
-    path = Path(targets_file) if targets_file else event.base / ISCSI_FILE
+    targets_file = node.option("CTDB_ISCSI_TARGETS")
+    path = Path(targets_file) if targets_file else node.base / ISCSI_FILE
     if targets_file:
         # The file may be on the cluster file system, which may hang.
-        _check_directories(_directory(event), [targets_file], timeout_s=_timeout_s(event))
+        _check_directories(_directory(node), [targets_file], timeout_s=_timeout_s(node))
     declaration = load(path)
     if declaration is None and targets_file:
-        raise event.option_error("CTDB_ISCSI_TARGETS", "there is no such file")
+        raise node.option_error("CTDB_ISCSI_TARGETS", "there is no such file")
     if declaration is None:
-        if event.option(_UPSTREAM_OPTION):
-            raise event.option_error(
+        if node.option(_UPSTREAM_OPTION):
+            raise node.option_error(
                 _UPSTREAM_OPTION,
                 f"it is not supported; declare the targets in '{path}' (docs/how-to/iscsi.md), and remove it",
             )
         return None
-    known = addresses.public(event)
+    known = addresses.public(node)
     targets = tuple(target for target in declaration.targets if target.address in known)
     if declaration.targets and not targets:
         raise ConfigError(
-            f"cannot use '{path}': none of its addresses is in '{event.base}/public_addresses'; "
+            f"cannot use '{path}': none of its addresses is in '{node.base}/public_addresses'; "
             "targets are served only at public addresses"
         )
     return IscsiConfig(targets)
 
 
-def _save_declaration(event: ScriptEvent, declaration: IscsiConfig) -> None:
+def _save_declaration(node: Node, declaration: IscsiConfig) -> None:
     """Save the targets for the supervisor and for later events. Warns about files with holes."""
-    directory = _directory(event)
+    directory = _directory(node)
     directory.mkdir(mode=0o700, parents=True, exist_ok=True)
     text = declaration.to_json()
     if supervisor_client.read_declaration(directory) == text:
         return
     supervisor_client.write_declaration(directory, text)
     try:
-        _check_directories(directory, _files(declaration), timeout_s=_timeout_s(event))
+        _check_directories(directory, _files(declaration), timeout_s=_timeout_s(node))
     except ServiceError as error:
-        event.warnings.append(str(error))  # The other LUNs are served.
+        node.warnings.append(str(error))  # The other LUNs are served.
         return
     for lun in (lun for target in declaration.targets for lun in target.luns):
         try:
@@ -420,7 +426,7 @@ def _save_declaration(event: ScriptEvent, declaration: IscsiConfig) -> None:
         except OSError:
             continue  # The tgtd that should serve it reports the error.
         if not lun.sparse and status.st_blocks * 512 < status.st_size:
-            event.warnings.append(
+            node.warnings.append(
                 f"LUN '{lun.file}' has holes: writes fail like those of a broken disk if the file system "
                 "is full; fill them with 'fallocate -l SIZE', or set 'sparse: yes'"
             )
@@ -437,8 +443,8 @@ def _check_directories(directory: Path, files: list[str], *, timeout_s: float | 
     directories.check("the iSCSI directory", parents, timeout_s=timeout_s, state=directory)
 
 
-def _timeout_s(event: ScriptEvent) -> float:
-    return float(event.option_int("CTDB_ISCSI_TIMEOUT", 5, minimum=1, maximum=20))
+def _timeout_s(node: Node) -> float:
+    return float(node.option_int("CTDB_ISCSI_TIMEOUT", 5, minimum=1, maximum=20))
 
 
 def _check_programs() -> None:

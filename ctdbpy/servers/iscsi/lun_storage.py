@@ -14,7 +14,7 @@ from typing import Final
 from ctdbpy.conditions import codes
 from ctdbpy.config.schema import mounts
 from ctdbpy.runtime import checks
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
 from ctdbpy.servers.storage import availability, directories, expected_mounts, mount_watcher
 from ctdbpy.servers.storage.availability import Fault
 from ctdbpy.servers.storage.expected_mounts import OF_LUNS, MountPoints
@@ -23,31 +23,31 @@ _SERVICE: Final = "iscsi"
 _LABEL: Final = "the iSCSI directory"
 
 
-def check(event: ScriptEvent, files: Collection[str], state: Path) -> dict[str, Fault]:
+def check(node: Node, files: Collection[str], state: Path) -> dict[str, Fault]:
     """The faults by file. Waits while a file system stalls. Raises ServiceError if a peer serves more."""
     parents = sorted({os.path.dirname(file) for file in files})
     with checks.report_long_wait(
-        event, lambda: codes.DIRECTORY_HANGS(what=_LABEL, path=directories.last_probed(state))
+        node, lambda: codes.DIRECTORY_HANGS(what=_LABEL, path=directories.last_probed(state))
     ):
         found = directories.probe_in_child(parents, _is_read_only, state=state)
     results = dict(zip(parents, found, strict=True))
 
-    unmounted = expected_mounts.find_unmounted_luns(event, files)
+    unmounted = expected_mounts.find_unmounted_luns(node, files)
     faults = {}
     for file in files:
         if file not in unmounted and (fault := _evaluate(file, results[os.path.dirname(file)])):
             faults[file] = fault
-    _remember_mounts(event, files, unmounted)
+    _remember_mounts(node, files, unmounted)
     # tgtd needs no guard, so LUNs alone are not worth the watcher's memory.
-    mount_watcher.follow(event, _SERVICE, needs_watcher=bool(unmounted or faults))
-    availability.check(event, _SERVICE, files, unmounted, faults)
+    mount_watcher.follow(node, _SERVICE, needs_watcher=bool(unmounted or faults))
+    availability.check(node, _SERVICE, files, unmounted, faults)
     return faults | {file: Fault(reason) for file, reason in unmounted.items()}
 
 
-def on_mounts_changed(event: ScriptEvent, files: Collection[str]) -> None:
+def on_mounts_changed(node: Node, files: Collection[str]) -> None:
     """Handle the watcher's event."""
-    unmounted = expected_mounts.find_unmounted_luns(event, files)
-    availability.on_mounts_changed(event, _SERVICE, unmounted, OF_LUNS.read(event) or {})
+    unmounted = expected_mounts.find_unmounted_luns(node, files)
+    availability.on_mounts_changed(node, _SERVICE, unmounted, OF_LUNS.read(node) or {})
 
 
 def _is_read_only(directory: str) -> bool:
@@ -68,10 +68,8 @@ def _evaluate(file: str, is_read_only: bool | OSError) -> Fault | None:
     return None
 
 
-def _remember_mounts(
-    event: ScriptEvent, files: Collection[str], unmounted: expected_mounts.Unmounted
-) -> None:
-    known = OF_LUNS.read(event) or {}
+def _remember_mounts(node: Node, files: Collection[str], unmounted: expected_mounts.Unmounted) -> None:
+    known = OF_LUNS.read(node) or {}
     found: MountPoints = {}
     for file in files:
         if file in unmounted:
@@ -79,4 +77,4 @@ def _remember_mounts(
         elif mount := mounts.mount_of(file):
             expected_mounts.add_share(found, known, mount, [file])
     if found != known:
-        OF_LUNS.try_write(event, found)
+        OF_LUNS.try_write(node, found)

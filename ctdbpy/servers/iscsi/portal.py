@@ -23,7 +23,7 @@ from ctdbpy.config.services.iscsi_model import Target
 from ctdbpy.errors import HostError, ServiceError
 from ctdbpy.host.process.children import Child, Children
 from ctdbpy.runtime import log
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
 from ctdbpy.servers.iscsi import stgt
 from ctdbpy.servers.storage import expected_mounts
 
@@ -299,8 +299,8 @@ class Portal:
         """Start `launch`. Returns its process and the descriptor of its report."""
         skips = list(filter(mounts.may_be_shared, request["files"]))
         # The local disk below an empty mount point may have an old copy of a file.
-        event = ScriptEvent.from_environment("launch", (), self._environ)
-        unmounted = expected_mounts.find_unmounted_luns(event, request["files"])
+        node = Node.from_environment(self._environ)
+        unmounted = expected_mounts.find_unmounted_luns(node, request["files"])
         request = {**request, "unmounted": {file: reason.text for file, reason in unmounted.items()}}
         read_fd, write_fd = os.pipe()
         argv = (

@@ -15,9 +15,9 @@ import time
 from pathlib import Path
 from typing import Any, Final
 
-from ctdbpy.config.paths import Paths
 from ctdbpy.errors import ServiceError
 from ctdbpy.host.process.agent_calls import through_agent
+from ctdbpy.runtime.node import Node
 from ctdbpy.waiting import readable
 
 #: After this many failures in a row of a tgtd, `monitor` fails.
@@ -71,18 +71,18 @@ def read_declaration(directory: Path) -> str:
         return ""
 
 
-def ensure_running(directory: Path) -> bool:
+def ensure_running(node: Node, directory: Path) -> bool:
     """Start the supervisor unless it runs. Returns whether it was started. Raises ServiceError."""
     if lock_holder(directory / "keeper"):
         return False
     (directory / "log").unlink(missing_ok=True)  # Up to release 0.4, it had a log of its own.
     read_fd, write_fd = os.pipe()
     with os.fdopen(read_fd, "rb", buffering=0) as ready:
-        daemon = os.environ.get("CTDB_SOCKET", "")
+        daemon = node.option("CTDB_SOCKET")
         module = "ctdbpy.services.iscsi.supervisor"
         argv = [sys.executable, "-P", "-m", module, str(directory), daemon, _STDERR]
         # As a fork of the agent it needs less memory. It does not depend on the agent afterwards.
-        argv = through_agent(Paths.from_environment(os.environ).socket, argv)
+        argv = through_agent(node.daemon_socket, argv)
         # A session of its own, because all processes of an event are killed when it takes too long.
         subprocess.Popen(
             argv,

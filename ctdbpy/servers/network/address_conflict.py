@@ -21,13 +21,11 @@ from typing import Final
 from ctdbpy.config.parsing.addresses import is_local_address
 from ctdbpy.errors import ClientError
 from ctdbpy.host.ip.table_watch import RulesetEvents
-from ctdbpy.runtime import checks, commands, configured, jobs, state
-from ctdbpy.runtime.event import ScriptEvent
-from ctdbpy.runtime.jobs import Job
+from ctdbpy.runtime import checks, commands, jobs, state
+from ctdbpy.runtime.node import Node
+from ctdbpy.servers.network.subject import WATCH_ADDRESS
 from ctdbpy.waiting import readable
 
-#: Its arguments are those of `ensure_watcher`.
-JOB: Final = Job("watch-address", timeout_s=None, is_essential=True)
 _ETH_P_ARP: Final = 0x0806
 #: The sender's hardware address and IP address, and the target's IP address.
 _ARP: Final = struct.Struct("8x6s4s6x4s")
@@ -36,28 +34,27 @@ _DAEMON_TIMEOUT_S: Final = 1.0
 _IP_TIMEOUT_S: Final = 30.0
 
 
-def ensure_watcher(event: ScriptEvent, address: str, device: str, interface: str) -> None:
+def ensure_watcher(node: Node, address: str, device: str, interface: str) -> None:
     """address: with its mask. device: the interface that has it. interface: where to listen."""
-    jobs.follow(event, JOB, address, device, interface)
+    jobs.follow(node, WATCH_ADDRESS, address, device, interface)
 
 
-def has_left(event: ScriptEvent, address: str) -> bool:
+def has_left(node: Node, address: str) -> bool:
     """Whether an address that was watched is no longer on this host."""
-    return _lock_file(event, address).exists() and not is_local_address(address.partition("/")[0])
+    return _lock_file(node, address).exists() and not is_local_address(address.partition("/")[0])
 
 
-def watch(event: ScriptEvent, restore_rules: Callable[[], None]) -> None:
+def watch(node: Node, address: str, device: str, interface: str, restore_rules: Callable[[], None]) -> None:
     """Listen until the address has left. Raises OSError or ServiceError.
 
     restore_rules: is called when nftables have changed.
     """
-    address, device, interface = event.arguments
     host = address.partition("/")[0]
     # Only a gateway's or director's address has a lifetime.
     show = ["ip", "-o", "addr", "show", "dev", device, "to", host, "dynamic"]
     with (
         suppress(BlockingIOError),  # A watcher from before an upgrade still runs.
-        checks.locked(_lock_file(event, address), blocking=False),
+        checks.locked(_lock_file(node, address), blocking=False),
         socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM) as listener,
         closing(RulesetEvents()) as ruleset,
     ):
@@ -68,7 +65,7 @@ def watch(event: ScriptEvent, restore_rules: Callable[[], None]) -> None:
             if is_replaced:
                 commands.run(["ip", "addr", "del", address, "dev", device], timeout_s=_IP_TIMEOUT_S)
             is_announced = _hears_announcement(listener, socket.inet_aton(host), ruleset, restore_rules)
-            is_replaced = is_announced and not _serves(event)
+            is_replaced = is_announced and not _serves(node)
 
 
 def _hears_announcement(
@@ -88,18 +85,17 @@ def _hears_announcement(
     return False
 
 
-def _serves(event: ScriptEvent) -> bool:
+def _serves(node: Node) -> bool:
     """If so, events decide on the address. After a mere recovery, `ipreallocated` puts it back."""
-    from ctdbpy.client.connection import Connection
     from ctdbpy.wire.constants import RecoveryMode
     from ctdbpy.wire.controls import Control
 
     try:
-        with Connection(configured.daemon_socket(event), timeout_s=_DAEMON_TIMEOUT_S) as daemon:
+        with node.connect(timeout_s=_DAEMON_TIMEOUT_S) as daemon:
             return bool(daemon.ask(Control.GET_RECMODE) == RecoveryMode.NORMAL)
     except ClientError:
         return False
 
 
-def _lock_file(event: ScriptEvent, address: str) -> Path:
-    return event.state_dir(state.PERSISTENT_DIR) / f"{address.partition('/')[0]}.watch"
+def _lock_file(node: Node, address: str) -> Path:
+    return node.state_dir(state.PERSISTENT_DIR) / f"{address.partition('/')[0]}.watch"

@@ -10,7 +10,7 @@ from ctdbpy.config.services.lists import GroupMember
 from ctdbpy.errors import ServiceError
 from ctdbpy.runtime import ctdb_tool
 from ctdbpy.runtime.ctdb_tool import NodeStatus
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
 
 #: The minimum lifetime of the group's address. Each `monitor` event renews it.
 LIFETIME_S: Final = 60
@@ -26,9 +26,9 @@ def local_node(nodes: Iterable[NodeStatus]) -> NodeStatus:
     raise ServiceError("cannot find this node among those that the daemon knows")
 
 
-def is_follower_only(event: ScriptEvent, members: Iterable[GroupMember]) -> bool:
+def is_follower_only(node: Node, members: Iterable[GroupMember]) -> bool:
     """Whether this node is marked as follower-only, so that it never leads the group. Raises ServiceError."""
-    address = local_node(ctdb_tool.node_statuses(event)).address
+    address = local_node(ctdb_tool.node_statuses(node)).address
     return any(not member.may_lead for member in members if member.address == address)
 
 
@@ -57,25 +57,25 @@ def usable_nodes(members: Iterable[GroupMember], nodes: Sequence[NodeStatus]) ->
     return healthy or [node for node in group if not node.has_any_flag("Disabled", "Inactive")]
 
 
-def lifetime_arguments(event: ScriptEvent) -> tuple[str, ...]:
+def lifetime_arguments(node: Node) -> tuple[str, ...]:
     """Arguments for `ip` that let an address expire unless each `monitor` event renews it.
 
     A node that is cut off, or whose daemon was killed, runs no `monitor` event. Its address expires, because
     another node leads the group by then. Raises ServiceError.
     """
-    interval_s = ctdb_tool.tunable(event, "MonitorInterval")
+    interval_s = ctdb_tool.tunable(node, "MonitorInterval")
     # Two events may be missed, and the scripts that run before this one may be slow.
     seconds = str(max(LIFETIME_S, 3 * interval_s + LIFETIME_S // 2))
     return ("valid_lft", seconds, "preferred_lft", seconds)
 
 
-def show_status(event: ScriptEvent, members: Iterable[GroupMember]) -> None:
+def show_status(node: Node, members: Iterable[GroupMember]) -> None:
     """Output the lines of `ctdb nodestatus` about the members."""
     addresses = {member.address for member in members}
-    for line in ctdb_tool.run_unchecked(event, "nodestatus", "all").splitlines():
+    for line in ctdb_tool.run_unchecked(node, "nodestatus", "all").splitlines():
         words = line.split()
         if len(words) > 1 and words[1] in addresses:
-            event.output.append(line)
+            node.output.append(line)
 
 
 def _member_nodes(nodes: Sequence[NodeStatus], members: Iterable[GroupMember]) -> list[NodeStatus]:

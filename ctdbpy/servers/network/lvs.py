@@ -19,7 +19,8 @@ from ctdbpy.config.parsing.addresses import is_local_address
 from ctdbpy.config.services.lists import read_members
 from ctdbpy.errors import ServiceError
 from ctdbpy.runtime import commands, connections, ctdb_tool
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.event import Event
+from ctdbpy.runtime.node import Node
 from ctdbpy.runtime.state import StateFile
 from ctdbpy.servers.network import address_conflict, groups, iproute
 from ctdbpy.servers.network.iproute import ip, try_ip
@@ -53,14 +54,14 @@ class _Role:
 _ROLE: Final = StateFile("lvs.json", _Role)
 
 
-def run(event: ScriptEvent) -> None:
+def run(node: Node, event: Event) -> None:
     """Handle an event, or a query from the `ctdb` tool. Raises ServiceError."""
     if event.name in ("leader", "list", "status"):
-        _handle_query(event)
+        _handle_query(node, event.name)
         return
-    if not event.option("CTDB_LVS_NODES"):
+    if not node.option("CTDB_LVS_NODES"):
         return
-    options = read_options(event)
+    options = read_options(node)
     if shutil.which("ipvsadm") is None:
         raise ServiceError(
             "cannot use LVS: there is no program 'ipvsadm'; install it, or unset CTDB_LVS_NODES"
@@ -72,97 +73,97 @@ def run(event: ScriptEvent) -> None:
             iproute.set_sysctl("ipv4/conf/all/arp_ignore", "3")
             iproute.set_sysctl("ipv4/conf/all/arp_announce", "2")
             _become_real_server(options)
-            _ROLE.delete(event)
+            _ROLE.delete(node)
         case "ipreallocated":
             try:
-                _update(event, options)
+                _update(node, options)
             except ServiceError as error:
                 # Only warn: a takeover run would not be repeated for this. The next `monitor` retries,
                 # and reports it.
-                event.warnings.append(str(error))
-                _ROLE.delete(event)
+                node.warnings.append(str(error))
+                _ROLE.delete(node)
         case "monitor":
             if options.interface:
                 iproute.require_link(options.interface)
-            _update(event, options)
+            _update(node, options)
         case "shutdown":
             _clear_services(options)
             try_ip("addr", "del", f"{options.address}/32", "dev", "lo")
-            _ROLE.delete(event)
+            _ROLE.delete(node)
         case _:
             pass  # other events are ignored
 
 
-def read_options(event: ScriptEvent) -> LvsOptions:
+def read_options(node: Node) -> LvsOptions:
     """Read and check the options. Raises ServiceError."""
-    nodes = Path(event.option("CTDB_LVS_NODES"))
+    nodes = Path(node.option("CTDB_LVS_NODES"))
     members = read_members(nodes, "CTDB_LVS_NODES")
-    address = event.option("CTDB_LVS_PUBLIC_IP")
+    address = node.option("CTDB_LVS_PUBLIC_IP")
     try:
         IPv4Address(address)
     except ValueError:
-        raise event.option_error("CTDB_LVS_PUBLIC_IP", "it must be an IPv4 address") from None
-    interface = event.option("CTDB_LVS_PUBLIC_IFACE")
-    if not interface and not groups.is_follower_only(event, members):
-        raise event.option_error(
+        raise node.option_error("CTDB_LVS_PUBLIC_IP", "it must be an IPv4 address") from None
+    interface = node.option("CTDB_LVS_PUBLIC_IFACE")
+    if not interface and not groups.is_follower_only(node, members):
+        raise node.option_error(
             "CTDB_LVS_PUBLIC_IFACE", f"it must be set on a node that is not follower-only in '{nodes}'"
         )
     return LvsOptions(nodes, address, interface)
 
 
-def _update(event: ScriptEvent, options: LvsOptions) -> None:
+def _update(node: Node, options: LvsOptions) -> None:
     """Set this node up as the director, or as a server behind it. Raises ServiceError."""
     members = read_members(options.nodes, "CTDB_LVS_NODES")
-    nodes = ctdb_tool.node_statuses(event)
+    nodes = ctdb_tool.node_statuses(node)
     leaders = groups.usable_nodes((member for member in members if member.may_lead), nodes)
     is_director = bool(leaders) and leaders[0].is_local
     servers = (
-        [node.address for node in groups.usable_nodes(members, nodes) if not node.is_local]
+        [each.address for each in groups.usable_nodes(members, nodes) if not each.is_local]
         if is_director
         else []
     )
-    before = _ROLE.read(event)
+    before = _ROLE.read(node)
     current = _Role(is_director, servers)
     if before == current:
         if is_director:
-            was_lost = address_conflict.has_left(event, options.address)
-            ip("addr", "replace", f"{options.address}/32", "dev", "lo", *groups.lifetime_arguments(event))
+            was_lost = address_conflict.has_left(node, options.address)
+            ip("addr", "replace", f"{options.address}/32", "dev", "lo", *groups.lifetime_arguments(node))
             if was_lost:
-                ctdb_tool.run(event, "gratarp", options.address, options.interface)
-            _watch_address(event, options)
+                ctdb_tool.run(node, "gratarp", options.address, options.interface)
+            _watch_address(node, options)
         elif not is_local_address(options.address):
             _set_address(options, "scope", "host")
         return
     # Forget the old state first. If a step below fails, the next event starts from scratch.
-    _ROLE.delete(event)
+    _ROLE.delete(node)
     before = before or _Role(director=False, servers=[])
     if is_director and before.director:
         _change_servers(options, set(before.servers), set(servers))
     elif is_director:
-        _become_director(event, options, servers)
+        _become_director(node, options, servers)
     else:
         _become_real_server(options)
         if before.director:
             connections.kill(options.address)
-    _ROLE.write(event, current)
+    _ROLE.write(node, current)
 
 
-def _become_director(event: ScriptEvent, options: LvsOptions, servers: list[str]) -> None:
+def _become_director(node: Node, options: LvsOptions, servers: list[str]) -> None:
     _clear_services(options)
     connections.kill(options.address)
-    _set_address(options, *groups.lifetime_arguments(event))
+    _set_address(options, *groups.lifetime_arguments(node))
     for service in _PROTOCOL_FLAGS:
         _ipvsadm("-A", service, options.address, "-p", PERSISTENCE_S, "-s", SCHEDULER)
     for server in servers:
         _add_server(options, server)
     for service in _PROTOCOL_FLAGS:
         _ipvsadm("-a", service, options.address, "-r", _LOCALHOST)
-    ctdb_tool.run(event, "gratarp", options.address, options.interface)
-    _watch_address(event, options)
+    ctdb_tool.run(node, "gratarp", options.address, options.interface)
+    _watch_address(node, options)
 
 
-def _watch_address(event: ScriptEvent, options: LvsOptions) -> None:
-    address_conflict.ensure_watcher(event, f"{options.address}/32", "lo", options.interface)
+def _watch_address(node: Node, options: LvsOptions) -> None:
+    address_conflict.ensure_watcher(node, f"{options.address}/32", "lo", options.interface)
 
 
 def _change_servers(options: LvsOptions, before: set[str], current: set[str]) -> None:
@@ -199,19 +200,19 @@ def _ipvsadm(*arguments: str) -> None:
     commands.run(["ipvsadm", *arguments], timeout_s=_TIMEOUT_S)
 
 
-def _handle_query(event: ScriptEvent) -> None:
-    nodes = Path(event.option("CTDB_LVS_NODES", str(event.base / "lvs_nodes")))
+def _handle_query(node: Node, query: str) -> None:
+    nodes = Path(node.option("CTDB_LVS_NODES", str(node.base / "lvs_nodes")))
     members = read_members(nodes, "CTDB_LVS_NODES")
-    match event.name:
+    match query:
         case "status":
-            groups.show_status(event, members)
+            groups.show_status(node, members)
         case "list":
-            for node in groups.usable_nodes(members, ctdb_tool.node_statuses(event)):
-                event.output.append(f"{node.pnn} {node.address}")
+            for each in groups.usable_nodes(members, ctdb_tool.node_statuses(node)):
+                node.output.append(f"{each.pnn} {each.address}")
         case _:
             candidates = groups.usable_nodes(
-                (member for member in members if member.may_lead), ctdb_tool.node_statuses(event)
+                (member for member in members if member.may_lead), ctdb_tool.node_statuses(node)
             )
             if not candidates:
                 raise SystemExit(_EXIT_NO_LEADER)
-            event.output.append(str(candidates[0].pnn))
+            node.output.append(str(candidates[0].pnn))

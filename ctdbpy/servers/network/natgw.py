@@ -21,7 +21,8 @@ from ctdbpy.config.services.lists import GroupMember, read_members
 from ctdbpy.errors import ServiceError
 from ctdbpy.host.ip import nftables, table_watch
 from ctdbpy.runtime import commands, configured, ctdb_tool
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.event import Event
+from ctdbpy.runtime.node import Node
 from ctdbpy.runtime.state import Lifetime, StateFile
 from ctdbpy.servers.network import address_conflict, groups, iproute
 from ctdbpy.servers.network.iproute import ip, try_ip
@@ -71,65 +72,63 @@ class HostSetup:
 _SETUPS: Final = StateFile("natgw.json", list[HostSetup], Lifetime.LASTING)
 
 
-def run(event: ScriptEvent) -> None:
+def run(node: Node, event: Event) -> None:
     """Handle an event, or a query from the `ctdb` tool. Raises ServiceError."""
     match event.name:
         case "leader" | "list" | "status":
-            _handle_query(event)
-        case _ if not event.option("CTDB_NATGW_NODES"):
+            _handle_query(node, event.name)
+        case _ if not node.option("CTDB_NATGW_NODES"):
             return
         case "setup":
-            read_options(event)
+            read_options(node)
             # An earlier daemon may have been killed while this node was the gateway.
-            _apply(event, HostSetup())
+            _apply(node, HostSetup())
         case "startup":
-            _check_not_public(event, read_options(event))
+            _check_not_public(node, read_options(node))
             # Otherwise this node would announce private addresses in ARP requests on this interface.
             iproute.set_sysctl("ipv4/conf/all/arp_announce", "2")
         case "ipreallocated" | "updatenatgw":
             try:
-                _update(event, read_options(event))
+                _update(node, read_options(node))
             except ServiceError as error:
                 # Only warn: a takeover run would not be repeated for this. The next `monitor` retries,
                 # and reports it.
-                event.warnings.append(str(error))
+                node.warnings.append(str(error))
         case "monitor":
-            options = read_options(event)
+            options = read_options(node)
             if options.interface:
                 iproute.require_link(options.interface)
-            _update(event, options)
+            _update(node, options)
         case "shutdown" | "removenatgw":
-            _apply(event, HostSetup())
+            _apply(node, HostSetup())
         case _:
             pass  # other events are ignored
 
 
-def read_options(event: ScriptEvent) -> NatGatewayOptions:
+def read_options(node: Node) -> NatGatewayOptions:
     """Read and check the options. Raises ServiceError."""
-    nodes = Path(event.option("CTDB_NATGW_NODES"))
+    nodes = Path(node.option("CTDB_NATGW_NODES"))
     members = read_members(nodes, "CTDB_NATGW_NODES")
-    network = _parse_option(
-        event, "CTDB_NATGW_PRIVATE_NETWORK", _parse_network, "a network as 192.168.1.0/24"
-    )
+    network = _parse_option(node, "CTDB_NATGW_PRIVATE_NETWORK", _parse_network, "a network as 192.168.1.0/24")
     if not network:
-        raise event.option_error("CTDB_NATGW_PRIVATE_NETWORK", "it must be set, as 192.168.1.0/24")
+        raise node.option_error("CTDB_NATGW_PRIVATE_NETWORK", "it must be set, as 192.168.1.0/24")
     address = _parse_option(
-        event, "CTDB_NATGW_PUBLIC_IP", _parse_interface, "an address with its mask, as 10.0.0.227/24"
+        node, "CTDB_NATGW_PUBLIC_IP", _parse_interface, "an address with its mask, as 10.0.0.227/24"
     )
-    interface = event.option("CTDB_NATGW_PUBLIC_IFACE")
-    if not (address and interface) and not groups.is_follower_only(event, members):
+    interface = node.option("CTDB_NATGW_PUBLIC_IFACE")
+    if not (address and interface) and not groups.is_follower_only(node, members):
         missing = "CTDB_NATGW_PUBLIC_IFACE" if address else "CTDB_NATGW_PUBLIC_IP"
-        raise event.option_error(missing, f"it must be set on a node that is not follower-only in '{nodes}'")
-    gateway = _parse_option(event, "CTDB_NATGW_DEFAULT_GATEWAY", IPv4Address, "an IPv4 address")
+        raise node.option_error(missing, f"it must be set on a node that is not follower-only in '{nodes}'")
+    gateway = _parse_option(node, "CTDB_NATGW_DEFAULT_GATEWAY", IPv4Address, "an IPv4 address")
     routes = []
-    for route in event.option_list("CTDB_NATGW_STATIC_ROUTES", "0.0.0.0/0"):
+    for route in node.option_list("CTDB_NATGW_STATIC_ROUTES", "0.0.0.0/0"):
         destination, _, own_gateway = route.partition("@")
         try:
             routes.append(
                 (str(IPv4Network(destination)), str(IPv4Address(own_gateway)) if own_gateway else gateway)
             )
         except ValueError:
-            raise event.option_error(
+            raise node.option_error(
                 "CTDB_NATGW_STATIC_ROUTES", f"'{route}' is not NETWORK/MASK[@GATEWAY]"
             ) from None
     return NatGatewayOptions(nodes, network, address, interface, tuple(routes))
@@ -150,45 +149,45 @@ def desired_setup(
     return HostSetup(routes=tuple((to, gateway.address) for to, _ in options.routes))
 
 
-def restore_rules(event: ScriptEvent, address: str) -> None:
+def restore_rules(node: Node, address: str) -> None:
     """If this node is the gateway with this address, undo what a firewall has done to its table."""
-    setups = _SETUPS.read(event) or []
+    setups = _SETUPS.read(node) or []
     if [each.address for each in setups] != [address] or _stamp(setups[0]).is_intact():
         return
     # An event may have deleted the table just now. It has changed the file before.
-    if _SETUPS.read(event) == setups:
+    if _SETUPS.read(node) == setups:
         with suppress(ServiceError):  # The next `monitor` retries, and reports it.
             _replace_rules(setups[0], [])
 
 
-def _update(event: ScriptEvent, options: NatGatewayOptions) -> None:
+def _update(node: Node, options: NatGatewayOptions) -> None:
     members = read_members(options.nodes, "CTDB_NATGW_NODES")
-    nodes = ctdb_tool.node_statuses(event)
+    nodes = ctdb_tool.node_statuses(node)
     try:
         setup = desired_setup(options, nodes, members)
     except ServiceError:
-        _apply(event, HostSetup())
+        _apply(node, HostSetup())
         raise
     # A stopped node runs no `monitor` event, which would renew the address. It is the gateway only if there
     # is no better node, so its address does not expire.
     is_permanent = not setup.address or groups.local_node(nodes).has_any_flag("Inactive")
-    _apply(event, setup, () if is_permanent else groups.lifetime_arguments(event))
+    _apply(node, setup, () if is_permanent else groups.lifetime_arguments(node))
     if options.address and not setup.address and table_watch.exists(f"ip {_table(options.address)}"):
         # The firewall has loaded a copy that was saved on a gateway.
         _replace_rules(setup, [options.address])
     if not is_permanent:
-        address_conflict.ensure_watcher(event, setup.address, setup.interface, setup.interface)
+        address_conflict.ensure_watcher(node, setup.address, setup.interface, setup.interface)
 
 
-def _apply(event: ScriptEvent, new: HostSetup, lifetime: Sequence[str] = ()) -> None:
+def _apply(node: Node, new: HostSetup, lifetime: Sequence[str] = ()) -> None:
     """Set up `new`, and remove everything else that was set up before. Raises ServiceError."""
-    old = set(_SETUPS.read(event) or ())
+    old = set(_SETUPS.read(node) or ())
     # Save old and new setup before anything changes. If this process is killed halfway, the next one knows of
     # both.
-    _SETUPS.write(event, list({*old, new}))
+    _SETUPS.write(node, list({*old, new}))
     old_addresses = {(setup.address, setup.interface) for setup in old if setup.address}
     # The address may have expired, or gone to a successor. Neighbours then have to learn of its return.
-    was_lost = bool(lifetime) and address_conflict.has_left(event, new.address)
+    was_lost = bool(lifetime) and address_conflict.has_left(node, new.address)
     for to, via in {route for setup in old for route in setup.routes} - set(new.routes):
         try_ip("route", "del", to, "via", via, "metric", METRIC)
     for address, interface in old_addresses - {(new.address, new.interface)}:
@@ -199,24 +198,24 @@ def _apply(event: ScriptEvent, new: HostSetup, lifetime: Sequence[str] = ()) -> 
         iproute.set_sysctl("ipv4/ip_forward", "1")
         ip("addr", "replace", new.address, "brd", "+", "dev", new.interface, *lifetime)
     for to, via in new.routes:
-        _add_route(event, new, to, via)
+        _add_route(node, new, to, via)
     if new.address and (was_lost or (new.address, new.interface) not in old_addresses):
         # Last, because it starts a program, and the other nodes already send their packets here.
-        _announce(event, new)
-    _SETUPS.write(event, [new])
+        _announce(node, new)
+    _SETUPS.write(node, [new])
 
 
-def _add_route(event: ScriptEvent, setup: HostSetup, destination: str, gateway: str) -> None:
+def _add_route(node: Node, setup: HostSetup, destination: str, gateway: str) -> None:
     route = ("route", "replace", destination, "via", gateway, "metric", METRIC, *iproute.PROTECTED)
     try:
         ip(*route)
     except ServiceError:
-        source = setup.address.partition("/")[0] or groups.local_node(ctdb_tool.node_statuses(event)).address
+        source = setup.address.partition("/")[0] or groups.local_node(ctdb_tool.node_statuses(node)).address
         if iproute.can_route_from(source):
             ip(*route)  # The address may just have returned.
         else:
             # The network restarts, or the second path is in use. Neither is a reason to move clients.
-            event.warnings.append(f"WARNING: the route to {destination} waits for the interface of {source}")
+            node.warnings.append(f"WARNING: the route to {destination} waits for the interface of {source}")
 
 
 def _replace_rules(new: HostSetup, old_addresses: list[str]) -> None:
@@ -242,44 +241,44 @@ def _table(address: str) -> str:
     return f"{TABLE}_{address.partition('/')[0].replace('.', '_')}"
 
 
-def _announce(event: ScriptEvent, new: HostSetup) -> None:
+def _announce(node: Node, new: HostSetup) -> None:
     try:
-        ctdb_tool.run(event, "gratarp", new.address.partition("/")[0], new.interface)
+        ctdb_tool.run(node, "gratarp", new.address.partition("/")[0], new.interface)
     except ServiceError as error:
         # Neighbours repeat their ARP requests anyway, a little later.
-        event.warnings.append(str(error))
+        node.warnings.append(str(error))
 
 
-def _check_not_public(event: ScriptEvent, options: NatGatewayOptions) -> None:
+def _check_not_public(node: Node, options: NatGatewayOptions) -> None:
     host = options.address.partition("/")[0]
-    if host in {each.address for each in configured.public_addresses(event)}:
-        raise event.option_error("CTDB_NATGW_PUBLIC_IP", "it must not be one of the public addresses")
+    if host in {each.address for each in configured.public_addresses(node)}:
+        raise node.option_error("CTDB_NATGW_PUBLIC_IP", "it must not be one of the public addresses")
 
 
-def _handle_query(event: ScriptEvent) -> None:
-    nodes = Path(event.option("CTDB_NATGW_NODES", str(event.base / "natgw_nodes")))
+def _handle_query(node: Node, query: str) -> None:
+    nodes = Path(node.option("CTDB_NATGW_NODES", str(node.base / "natgw_nodes")))
     members = read_members(nodes, "CTDB_NATGW_NODES")
-    if event.name == "status":
-        groups.show_status(event, members)
+    if query == "status":
+        groups.show_status(node, members)
         return
-    gateway = groups.choose_gateway(members, ctdb_tool.node_statuses(event))
-    if event.name == "leader":
+    gateway = groups.choose_gateway(members, ctdb_tool.node_statuses(node))
+    if query == "leader":
         if gateway is None:
             raise SystemExit(_EXIT_NO_LEADER)
-        event.output.append(f"{gateway.pnn} {gateway.address}")
+        node.output.append(f"{gateway.pnn} {gateway.address}")
         return
     for member in members:
         marks = ["LEADER"] if gateway is not None and member.address == gateway.address else []
         marks += [] if member.may_lead else ["follower-only"]
-        event.output.append("\t".join([member.address, *([",".join(marks)] if marks else [])]))
+        node.output.append("\t".join([member.address, *([",".join(marks)] if marks else [])]))
 
 
-def _parse_option(event: ScriptEvent, option: str, parse: Callable[[str], object], rule: str) -> str:
-    value = event.option(option)
+def _parse_option(node: Node, option: str, parse: Callable[[str], object], rule: str) -> str:
+    value = node.option(option)
     try:
         return str(parse(value)) if value else ""
     except ValueError:
-        raise event.option_error(option, f"it must be {rule}") from None
+        raise node.option_error(option, f"it must be {rule}") from None
 
 
 def _parse_network(text: str) -> IPv4Network:
@@ -290,3 +289,8 @@ def _parse_interface(text: str) -> IPv4Interface:
     if "/" not in text:
         raise ValueError
     return IPv4Interface(text)
+
+
+def watch_address(node: Node, address: str, device: str, interface: str) -> None:
+    """The job that watches the address of a gateway or a director, and the gateway's nftables table."""
+    address_conflict.watch(node, address, device, interface, lambda: restore_rules(node, address))

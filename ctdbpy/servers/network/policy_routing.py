@@ -16,12 +16,12 @@ from ipaddress import ip_interface
 from pathlib import Path
 from typing import Final
 
-from ctdbpy.client.connection import Connection
 from ctdbpy.config.services.lists import AUTO, Route, read_routes
 from ctdbpy.errors import ClientError, ServiceError
 from ctdbpy.host.files.atomic import replace_file
 from ctdbpy.runtime import configured, ctdb_tool
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.event import Event
+from ctdbpy.runtime.node import Node
 from ctdbpy.servers.network import iproute
 from ctdbpy.servers.network.iproute import ip, query_ip, try_ip
 from ctdbpy.wire.controls import Control
@@ -46,75 +46,75 @@ class RoutingOptions:
     tables: range
 
 
-def run(event: ScriptEvent) -> None:
+def run(node: Node, event: Event) -> None:
     """Handle an event. Raises ServiceError."""
-    if not event.option("CTDB_PER_IP_ROUTING_CONF"):
+    if not node.option("CTDB_PER_IP_ROUTING_CONF"):
         return
-    options = read_options(event)
+    options = read_options(node)
     match event.name:
         case "startup":
             _remove_all(options)
             iproute.set_sysctl("ipv4/conf/all/arp_filter", "1")
         case "takeip":
             interface, address, _ = event.arguments
-            _add(event, options, address, interface)
+            _add(node, options, address, interface)
         case "updateip":
             _, interface, address, _ = event.arguments
-            _add(event, options, address, interface)
+            _add(node, options, address, interface)
         case "releaseip":
             _, address, _ = event.arguments
-            if address not in _kept_addresses(event):
+            if address not in _kept_addresses(node):
                 _remove(options, address)
         case "ipreallocated":
-            _reconcile(event, options)
+            _reconcile(node, options)
         case "reconfigure":
-            _reconcile(event, options, force=True)
+            _reconcile(node, options, force=True)
         case "shutdown":
             _remove_all(options)
-            _remove_table_names(event)
+            _remove_table_names(node)
         case _:
             pass  # other events are ignored
 
 
-def read_options(event: ScriptEvent) -> RoutingOptions:
+def read_options(node: Node) -> RoutingOptions:
     """Read and check the options. Raises ServiceError."""
-    preference = event.option_int("CTDB_PER_IP_ROUTING_RULE_PREF", 0, minimum=1, maximum=_PREFERENCE_MAX)
+    preference = node.option_int("CTDB_PER_IP_ROUTING_RULE_PREF", 0, minimum=1, maximum=_PREFERENCE_MAX)
     if not preference:
-        raise event.option_error(
+        raise node.option_error(
             "CTDB_PER_IP_ROUTING_RULE_PREF", f"it must be set, from 1 to {_PREFERENCE_MAX}"
         )
-    low = event.option_int("CTDB_PER_IP_ROUTING_TABLE_ID_LOW", 0, minimum=1, maximum=_TABLE_MAX)
-    high = event.option_int("CTDB_PER_IP_ROUTING_TABLE_ID_HIGH", 0, minimum=1, maximum=_TABLE_MAX)
+    low = node.option_int("CTDB_PER_IP_ROUTING_TABLE_ID_LOW", 0, minimum=1, maximum=_TABLE_MAX)
+    high = node.option_int("CTDB_PER_IP_ROUTING_TABLE_ID_HIGH", 0, minimum=1, maximum=_TABLE_MAX)
     if not low or not low < high:
-        raise event.option_error(
+        raise node.option_error(
             "CTDB_PER_IP_ROUTING_TABLE_ID_LOW", "it must be set, and less than …TABLE_ID_HIGH"
         )
     if low < _RESERVED.stop and _RESERVED.start <= high:
-        raise event.option_error(
+        raise node.option_error(
             "CTDB_PER_IP_ROUTING_TABLE_ID_LOW", "the tables from it to …HIGH must not include 253 to 255"
         )
-    source = event.option("CTDB_PER_IP_ROUTING_CONF")
-    routes = _link_routes(event) if source == AUTO else read_routes(Path(source), "CTDB_PER_IP_ROUTING_CONF")
+    source = node.option("CTDB_PER_IP_ROUTING_CONF")
+    routes = _link_routes(node) if source == AUTO else read_routes(Path(source), "CTDB_PER_IP_ROUTING_CONF")
     return RoutingOptions(routes, preference, range(low, high + 1))
 
 
-def _link_routes(event: ScriptEvent) -> dict[str, list[Route]]:
+def _link_routes(node: Node) -> dict[str, list[Route]]:
     """For each public address, a route to its own network."""
     return {
         each.address: [Route(str(ip_interface(f"{each.address}/{each.prefix}").network), "")]
-        for each in configured.public_addresses(event)
+        for each in configured.public_addresses(node)
     }
 
 
 # -- one address ----------------------------------------------------------------------------------
 
 
-def _add(event: ScriptEvent, options: RoutingOptions, address: str, interface: str) -> None:
+def _add(node: Node, options: RoutingOptions, address: str, interface: str) -> None:
     """Set up the rule and the table of an address. Raises ServiceError."""
     routes = options.routes.get(address)
     if not routes:
         return
-    table = _ensure_table(event, options, address)
+    table = _ensure_table(node, options, address)
     # First remove an earlier event's rule, perhaps for another interface. Otherwise there would be two.
     _remove(options, address)
     rule = ("from", address, "pref", str(options.preference), "table", table)
@@ -147,31 +147,31 @@ def _remove(options: RoutingOptions, address: str) -> None:
 # -- all addresses ----------------------------------------------------------------------------------
 
 
-def _reconcile(event: ScriptEvent, options: RoutingOptions, *, force: bool = False) -> None:
+def _reconcile(node: Node, options: RoutingOptions, *, force: bool = False) -> None:
     """Set up rules and tables for the addresses on this node, and remove all others. Raises ServiceError."""
-    hosted = ctdb_tool.hosted_addresses(event)
+    hosted = ctdb_tool.hosted_addresses(node)
     with_rules = _addresses_with_rules(options)
-    kept = _kept_addresses(event)
+    kept = _kept_addresses(node)
     for address in with_rules - hosted.keys() - kept.keys():
-        event.warnings.append(f"address {address} is not on this node: its rule and routes are removed")
+        node.warnings.append(f"address {address} is not on this node: its rule and routes are removed")
         _remove(options, address)
     for address, via in kept.items():
         for link in query_ip("address", "show", "to", via):
             hosted.setdefault(address, link["ifname"])
     for address, interface in hosted.items():
         if force or address not in with_rules:
-            _add(event, options, address, interface)
+            _add(node, options, address, interface)
             continue
         present = query_ip(_family(address), "route", "show", "table", f"{PREFIX}{address}")
         if len(present) < len(options.routes.get(address, ())):
-            _ensure_table(event, options, address)
+            _ensure_table(node, options, address)
             _add_routes(options, address, interface)
 
 
-def _kept_addresses(event: ScriptEvent) -> dict[str, str]:
+def _kept_addresses(node: Node) -> dict[str, str]:
     """The addresses whose SMB clients stay on this node, each with its fixed address in that network."""
     try:
-        with Connection(configured.daemon_socket(event), timeout_s=_DAEMON_TIMEOUT_S) as connection:
+        with node.connect(timeout_s=_DAEMON_TIMEOUT_S) as connection:
             kept: KeptClients | None = connection.try_ask(Control.GET_KEPT_CLIENTS)
     except ClientError:
         return {}  # A daemon that is gone keeps no clients.
@@ -198,10 +198,10 @@ def _family(address: str) -> str:
 # -- names of tables --------------------------------------------------------------------------------
 
 
-def _ensure_table(event: ScriptEvent, options: RoutingOptions, address: str) -> str:
+def _ensure_table(node: Node, options: RoutingOptions, address: str) -> str:
     """The name of an address's table, which gets a free number if it has none. Raises ServiceError."""
     name = f"{PREFIX}{address}"
-    with _lock_rt_tables(event) as path:
+    with _lock_rt_tables(node) as path:
         taken = {}
         text = path.read_text(encoding="utf-8", errors="surrogateescape")
         for line in text.splitlines():
@@ -222,8 +222,8 @@ def _ensure_table(event: ScriptEvent, options: RoutingOptions, address: str) -> 
     return name
 
 
-def _remove_table_names(event: ScriptEvent) -> None:
-    with _lock_rt_tables(event) as path:
+def _remove_table_names(node: Node) -> None:
+    with _lock_rt_tables(node) as path:
         lines = path.read_text(encoding="utf-8", errors="surrogateescape").splitlines()
         _replace(path, "".join(f"{line}\n" for line in lines if not _is_ours(line)))
 
@@ -234,10 +234,10 @@ def _is_ours(line: str) -> bool:
 
 
 @contextmanager
-def _lock_rt_tables(event: ScriptEvent) -> Iterator[Path]:
+def _lock_rt_tables(node: Node) -> Iterator[Path]:
     """Lock iproute2's file with the names of routing tables. Raises ServiceError."""
-    path = Path(event.option("CTDB_SYS_ETCDIR", "/etc")) / "iproute2" / "rt_tables"
-    lock = event.state / "rt_tables.lock"
+    path = Path(node.option("CTDB_SYS_ETCDIR", "/etc")) / "iproute2" / "rt_tables"
+    lock = node.state / "rt_tables.lock"
     try:
         lock.parent.mkdir(parents=True, exist_ok=True)
         path.parent.mkdir(parents=True, exist_ok=True)

@@ -8,7 +8,7 @@ from typing import Final
 
 from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Condition
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
 from ctdbpy.servers.storage import acls
 from ctdbpy.servers.storage.directories import probe_in_child
 from ctdbpy.servers.storage.shared_directory import attribute
@@ -18,7 +18,7 @@ _TIMEOUT_S: Final = 30.0
 _FOR_GROUP: Final = tuple(map(acls.pack_posix, (acls.posix_entries(0o770, ()), acls.masked_entries(0o770))))
 
 
-def find_risks(event: ScriptEvent, paths: Sequence[str]) -> list[Condition]:
+def find_risks(node: Node, paths: Sequence[str]) -> list[Condition]:
     """The exports at these paths whose clients' umask has no effect. Raises CheckError."""
 
     def has_it(path: str) -> bool:
@@ -26,7 +26,7 @@ def find_risks(event: ScriptEvent, paths: Sequence[str]) -> list[Condition]:
         return attribute(path, acls.DEFAULT_XATTR) in _FOR_GROUP and not attribute(path, acls.WINDOWS_XATTR)
 
     try:
-        results = probe_in_child(paths, has_it, state=event.state_dir("default-acls"), timeout_s=_TIMEOUT_S)
+        results = probe_in_child(paths, has_it, state=node.state_dir("default-acls"), timeout_s=_TIMEOUT_S)
     except TimeoutError as error:
         return [codes.CHECK_FAILED(error=f"cannot read the ACLs of the exports: {error}")]
     found = zip(paths, results, strict=True)

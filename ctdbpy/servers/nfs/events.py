@@ -11,7 +11,8 @@ from ctdbpy.config.services.nfs_checks import NfsCheck
 from ctdbpy.errors import ServiceError
 from ctdbpy.runtime import addresses, supervisor
 from ctdbpy.runtime.checks import tolerate_check_errors
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.event import Event
+from ctdbpy.runtime.node import Node
 from ctdbpy.servers.nfs import address_events, handover_client, rpc_checks
 from ctdbpy.servers.nfs.export_gate import file_server_of
 from ctdbpy.servers.nfs.local_state import is_forwarding
@@ -25,57 +26,57 @@ from ctdbpy.wire.script_reports import format_advice
 _PORT: Final = 2049
 
 
-def run(event: ScriptEvent) -> None:
+def run(node: Node, event: Event) -> None:
     """Handle one event of 60.nfs. Raises ServiceError."""
     match event.name:
         case "check":
             # Sent by `ctdbctl config check`, not by a daemon.
-            server = configured_server(event)
-            event.output.extend(_option_warnings(event, server))
-            event.conditions.extend(server.configuration_warnings())
+            server = configured_server(node)
+            node.output.extend(_option_warnings(node, server))
+            node.conditions.extend(server.configuration_warnings())
             if isinstance(server, Ganesha):
-                event.conditions.extend(ganesha_waiters.configuration_warnings(server))
-                event.conditions.extend(server.configuration().stale_cache_warnings(_watched_directories()))
+                node.conditions.extend(ganesha_waiters.configuration_warnings(server))
+                node.conditions.extend(server.configuration().stale_cache_warnings(_watched_directories()))
         case "startup":
-            _start(event, configured_server(event))
+            _start(node, configured_server(node))
         case "shutdown":
-            configured_server(event).stop()
-            handover_client.announce(event, "stopped")
-            _remove_disabled_forwarding(event, configured_server(event))
+            configured_server(node).stop()
+            handover_client.announce(node, "stopped")
+            _remove_disabled_forwarding(node, configured_server(node))
         case "startrelease":
             # A node that is starting has no server yet, and must not delay the eviction.
-            if handover_client.has_started(event) or configured_server(event).incarnation():
-                handover_client.announce(event, "evict")
+            if handover_client.has_started(node) or configured_server(node).incarnation():
+                handover_client.announce(node, "evict")
         case "startipreallocate" | "takeip" | "releaseip":  # from a site's copy of an older 60.nfs
-            address_events.run(event)
-        case supervisor.EXIT_EVENT if service := _supervised(event):
-            supervisor.handle_exit(event, service)
-        case "monitor" if service := _supervised(event):
-            supervisor.monitor(event, service, lambda: _monitor(event, configured_server(event)))
+            address_events.run(node, event)
+        case supervisor.EXIT_EVENT if service := _supervised(node):
+            supervisor.handle_exit(node, service)
+        case "monitor" if service := _supervised(node):
+            supervisor.monitor(node, service, lambda: _monitor(node, configured_server(node)))
         case "monitor":
-            _monitor(event, configured_server(event))
+            _monitor(node, configured_server(node))
         case mount_guard.LOST_EVENT:
-            mount_guard.on_storage_lost(event, file_server_of(configured_server(event)))
+            mount_guard.on_storage_lost(node, file_server_of(configured_server(node)))
         case mount_guard.WATCH_EVENT:
-            mount_guard.on_mounts_changed(event, file_server_of(configured_server(event)))
+            mount_guard.on_mounts_changed(node, file_server_of(configured_server(node)))
         case _:
             pass  # other events are ignored
 
 
-def _start(event: ScriptEvent, server: NfsServer) -> None:
+def _start(node: Node, server: NfsServer) -> None:
     # Imported here, because it would delay the events of a failover.
     from ctdbpy.servers.nfs import kerberos, managed_exports
 
-    _remove_disabled_forwarding(event, server)
-    rpc_checks.reset_counters(event)
-    event.warnings.extend(_option_warnings(event, server))
-    event.warnings.extend(map(format_advice, server.configuration_warnings()))
-    managed_exports.write_file(event, server)
-    with tolerate_check_errors(event):
-        kerberos.follow(event)  # A script before this one may keep `monitor` from getting here.
-        kerberos.update(event, registers=False)
-    managed_exports.write_file(event, server)  # The mapping of users depends on whose keys there are.
-    has_storage = mount_guard.before_start(event, file_server_of(server))
+    _remove_disabled_forwarding(node, server)
+    rpc_checks.reset_counters(node)
+    node.warnings.extend(_option_warnings(node, server))
+    node.warnings.extend(map(format_advice, server.configuration_warnings()))
+    managed_exports.write_file(node, server)
+    with tolerate_check_errors(node):
+        kerberos.follow(node)  # A script before this one may keep `monitor` from getting here.
+        kerberos.update(node, registers=False)
+    managed_exports.write_file(node, server)  # The mapping of users depends on whose keys there are.
+    has_storage = mount_guard.before_start(node, file_server_of(server))
     server.stop()
     if has_storage:
         server.start()
@@ -83,23 +84,23 @@ def _start(event: ScriptEvent, server: NfsServer) -> None:
         server.start_helpers()
 
 
-def _remove_disabled_forwarding(event: ScriptEvent, server: NfsServer) -> None:
+def _remove_disabled_forwarding(node: Node, server: NfsServer) -> None:
     """A disabled 61.nlm-forward gets no event in which it could remove its rules."""
-    if not is_forwarding(event):
+    if not is_forwarding(node):
         from ctdbpy.servers.nfs.locking import nlm_forwarding
 
         nlm_forwarding.remove((server.lock_port, server.status_port))
 
 
-def _option_warnings(event: ScriptEvent, server: NfsServer) -> Iterator[str]:
+def _option_warnings(node: Node, server: NfsServer) -> Iterator[str]:
     """Warnings about options without effect."""
-    callout = custom_callout(event)
+    callout = custom_callout(node)
     if callout:
         yield (
             f"CTDB_NFS_CALLOUT='{callout}' is not run: this script starts and checks "
             "the NFS server itself; set CTDB_NFS_SERVER to 'kernel' or 'ganesha'"
         )
-    if not all(_can_check(server, check) for check in rpc_checks.load_checks(event)):
+    if not all(_can_check(server, check) for check in rpc_checks.load_checks(node)):
         yield "rquotad is not checked: rpc.rquotad is not installed, or NFS-Ganesha answers for quotas itself"
 
 
@@ -121,14 +122,14 @@ def _can_check(server: NfsServer, check: NfsCheck) -> bool:
     return check.program != "rquotad" or bool(check.command("check")) or server.has_quotas
 
 
-def _supervised(event: ScriptEvent) -> supervisor.SupervisedService | None:
+def _supervised(node: Node) -> supervisor.SupervisedService | None:
     """None for the kernel's server, which has no process that could crash."""
-    server = configured_server(event)
+    server = configured_server(node)
     if not isinstance(server, Ganesha):
         return None
 
     def start() -> None:
-        mount_guard.start_if_mounted(event, file_server_of(server), server.start_nfs)
+        mount_guard.start_if_mounted(node, file_server_of(server), server.start_nfs)
 
     def check_ready() -> None:
         if not addresses.listeners(server.profile().port):
@@ -138,66 +139,66 @@ def _supervised(event: ScriptEvent) -> supervisor.SupervisedService | None:
     return supervisor.SupervisedService("60.nfs", server.daemon, start, check_ready)
 
 
-def _monitor(event: ScriptEvent, server: NfsServer) -> None:
+def _monitor(node: Node, server: NfsServer) -> None:
     from ctdbpy.servers.nfs import kerberos, managed_exports
 
     file_server = file_server_of(server)
 
     def check_exports() -> bool:
         is_checked = False
-        with tolerate_check_errors(event):
-            is_checked = shares.check(event, file_server)
+        with tolerate_check_errors(node):
+            is_checked = shares.check(node, file_server)
         return is_checked
 
-    _check_handover(event)
+    _check_handover(node)
     # Before the checks, so that an export that was removed cannot fail them.
-    if not managed_exports.is_applying(event):
-        managed_exports.write_file(event, server)
-    kerberos.follow(event)
-    with tolerate_check_errors(event):
-        mount_guard.enforce_mounts(event, file_server)
-    if limited := managed_exports.with_quotas(event, without_mounted=check_exports()):
-        with tolerate_check_errors(event):
-            shares.check_quotas(event, file_server, limited)
-    if mount_guard.is_stopped(event, "nfs") and server.unmounted_exports():
+    if not managed_exports.is_applying(node):
+        managed_exports.write_file(node, server)
+    kerberos.follow(node)
+    with tolerate_check_errors(node):
+        mount_guard.enforce_mounts(node, file_server)
+    if limited := managed_exports.with_quotas(node, without_mounted=check_exports()):
+        with tolerate_check_errors(node):
+            shares.check_quotas(node, file_server, limited)
+    if mount_guard.is_stopped(node, "nfs") and server.unmounted_exports():
         return  # It has nothing to serve, and `check_exports` has compared that with the peers.
     # If the configuration cannot be read, only check that the server answers some version of NFS.
     profile = ServerProfile()
     enabled_checks = [check for check in rpc_checks.DEFAULTS if check.program == "nfs"]
-    with tolerate_check_errors(event):
+    with tolerate_check_errors(node):
         profile = server.profile()
-        enabled_checks = [check for check in rpc_checks.load_checks(event) if _can_check(server, check)]
+        enabled_checks = [check for check in rpc_checks.load_checks(node) if _can_check(server, check)]
     rpc_checks.run(
-        event,
+        node,
         enabled_checks,
         server.restart,
         profile=profile,
-        wait_for_storage=lambda: check_exports() and _wait_for_remote_storage(event, profile),
+        wait_for_storage=lambda: check_exports() and _wait_for_remote_storage(node, profile),
         is_starting=lambda: server.is_starting(profile.port),
     )
-    with tolerate_check_errors(event):
+    with tolerate_check_errors(node):
         server.check_grace()
-    if not managed_exports.is_applying(event):
-        managed_exports.monitor(event, server)
+    if not managed_exports.is_applying(node):
+        managed_exports.monitor(node, server)
     kerberos.check(server)
-    _remove_disabled_forwarding(event, server)
+    _remove_disabled_forwarding(node, server)
 
 
-def _check_handover(event: ScriptEvent) -> None:
+def _check_handover(node: Node) -> None:
     """Restart its process if that has ended, and report what would cost clients their locks."""
     from ctdbpy.runtime import connections
 
     try:
-        problems = handover_client.ask(event, handover_client.CHECK).get("problems", [])
-        connections.update_tickles(event, _PORT)
+        problems = handover_client.ask(node, handover_client.CHECK).get("problems", [])
+        connections.update_tickles(node, _PORT)
     except ServiceError as error:
         problems = [str(error)]
     for problem in problems:
         text = f"{problem}; NFS clients may lose their locks in a failover"
-        event.conditions.append(codes.NFS_LOCKS_AT_RISK(error=text))
+        node.conditions.append(codes.NFS_LOCKS_AT_RISK(error=text))
 
 
-def _wait_for_remote_storage(event: ScriptEvent, profile: ServerProfile) -> bool:
+def _wait_for_remote_storage(node: Node, profile: ServerProfile) -> bool:
     """Wait until the storage behind the FSALs answers on this host's mounts. False if they cannot tell."""
     from ctdbpy.daemon.helpers.storage_drivers import driver
     from ctdbpy.runtime import checks
@@ -206,9 +207,9 @@ def _wait_for_remote_storage(event: ScriptEvent, profile: ServerProfile) -> bool
     kinds = {path: path and locations.kind_of(path) for path in profile.remote_exports}
     if not all(kinds.values()):
         return False
-    state = event.state_dir("60.nfs/storage")
+    state = node.state_dir("60.nfs/storage")
     with checks.report_long_wait(
-        event, lambda: codes.DIRECTORY_HANGS(what="the export directory", path=directories.last_probed(state))
+        node, lambda: codes.DIRECTORY_HANGS(what="the export directory", path=directories.last_probed(state))
     ):
         found = directories.probe_in_child(
             list(kinds), lambda path: driver.load(kinds[path]).probe_mount(path) == driver.WORKS, state=state

@@ -50,7 +50,7 @@ class _ExportGate:
 
     def close(self, directories: Set[str], *, new: Set[str]) -> None:
         # `startup` replaces a server that runs, and each start closes these exports.
-        if self.server.event.name == "startup":
+        if self.server.node.is_starting:
             return
         try:
             self.server.close_exports(directories)

@@ -16,8 +16,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from ctdbpy.errors import CheckError, ServiceError
-from ctdbpy.runtime import configured
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
 
 #: Requests that restore what a firewall has removed. They return "problems", and the fields of `LockRouting`.
 CHECK: Final = "check"
@@ -34,38 +33,38 @@ def directory(daemon_socket: Path) -> Path:
     return daemon_socket.with_name("nfs-handover")
 
 
-def has_started(event: ScriptEvent) -> bool:
+def has_started(node: Node) -> bool:
     """Whether a process has been started for this daemon."""
-    return (directory(configured.daemon_socket(event)) / "socket").exists()
+    return (directory(node.daemon_socket) / "socket").exists()
 
 
-def announce(event: ScriptEvent, action: str, address: str = "") -> None:
+def announce(node: Node, action: str, address: str = "") -> None:
     """Wait until the hand-over is ready for what this event does next; see `inputs.Requested`.
 
     A failure is only a warning, or addresses would stay on nodes that do not serve them.
     """
     try:
-        ask(event, action, address)
+        ask(node, action, address)
     except ServiceError as error:
-        event.warnings.append(f"{error}; NFS clients may lose their locks")
+        node.warnings.append(f"{error}; NFS clients may lose their locks")
 
 
-def ask(event: ScriptEvent, action: str, address: str = "") -> dict[str, Any]:
+def ask(node: Node, action: str, address: str = "") -> dict[str, Any]:
     """Make a request. Starts the process if needed.
 
     Without a daemon there is nothing to hand over, and the answer is empty. Raises CheckError if the process
     does not answer, and ServiceError if it fails.
     """
-    daemon_socket = configured.daemon_socket(event)
+    daemon_socket = node.daemon_socket
     if not daemon_socket.exists():
         return {}
     home, deadline_s = directory(daemon_socket), time.monotonic() + _TIMEOUT_S
-    options = {name: value for name, value in event.environ.items() if name.startswith("CTDB_")}
+    options = {name: value for name, value in node.environ.items() if name.startswith("CTDB_")}
     try:
         with socket.socket(socket.AF_UNIX) as connection, connection.makefile("rb") as answers:
             connection.settimeout(_TIMEOUT_S)
             if connection.connect_ex(str(home / "socket")):
-                _start_and_connect(connection, home, deadline_s)
+                _start_and_connect(node, connection, home, deadline_s)
             connection.settimeout(max(deadline_s - time.monotonic(), 1.0))
             connection.sendall(json.dumps([action, address, options]).encode() + b"\n")
             answer = dict(json.loads(answers.readline()))
@@ -77,7 +76,7 @@ def ask(event: ScriptEvent, action: str, address: str = "") -> dict[str, Any]:
     return answer
 
 
-def _start_and_connect(connection: socket.socket, home: Path, deadline_s: float) -> None:
+def _start_and_connect(node: Node, connection: socket.socket, home: Path, deadline_s: float) -> None:
     from ctdbpy.host.files.inotify import Inotify
     from ctdbpy.runtime import commands
 
@@ -86,7 +85,7 @@ def _start_and_connect(connection: socket.socket, home: Path, deadline_s: float)
         changes.watch(home)
         poll = select.poll()
         poll.register(changes, select.POLLIN)
-        commands.spawn_event("statd", "handover")
+        commands.spawn_event(node, "statd", "handover")
         while connection.connect_ex(str(home / "socket")):
             if not poll.poll(max(deadline_s - time.monotonic(), 0.0) * 1000):
                 raise TimeoutError("its process does not start")

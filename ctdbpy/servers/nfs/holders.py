@@ -7,8 +7,7 @@ from contextlib import suppress
 from typing import Final
 
 from ctdbpy.runtime import addresses
-from ctdbpy.runtime.actions import action
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
 from ctdbpy.servers.nfs.handover.client_watch import resolve
 from ctdbpy.servers.nfs.servers.base import Holder, NfsServer
 from ctdbpy.servers.nfs.servers.selection import configured_server
@@ -17,10 +16,9 @@ _SCRIPT: Final = "60.nfs"
 _FILES_MAX: Final = 20
 
 
-@action("holders.list", script=_SCRIPT, needs_trust=False)
-def list_(event: ScriptEvent, *, path: str = "") -> list[Holder]:
+def list_(node: Node, *, path: str = "") -> list[Holder]:
     """path: name only the files with this text in their name."""
-    if not event.is_enabled(_SCRIPT) or not (server := configured_server(event)).incarnation():
+    if not node.is_enabled(_SCRIPT) or not (server := configured_server(node)).incarnation():
         return []
     found = [Holder(client=host, version=3, opens=None, locks=None, files=[]) for host in _v3_names(server)]
     for each in server.v4_holders():
@@ -31,10 +29,9 @@ def list_(event: ScriptEvent, *, path: str = "") -> list[Holder]:
     return found
 
 
-@action("holders.free", script=_SCRIPT)
-def free(event: ScriptEvent, *, client: str) -> str:
+def free(node: Node, *, client: str) -> str:
     """Returns why its NFSv4 state stays, or ""."""
-    server = configured_server(event)
+    server = configured_server(node)
     if names := _v3_names(server).get(client):
         server.free_v3_locks(names)
     has_v4 = any(each["client"] == client and each["opens"] != 0 for each in server.v4_holders())

@@ -16,9 +16,8 @@ from typing import Final
 
 from ctdbpy.conditions import codes
 from ctdbpy.errors import CtdbpyError, ServiceError
-from ctdbpy.runtime import checks, configured, jobs, service_control
-from ctdbpy.runtime.event import ScriptEvent
-from ctdbpy.runtime.jobs import Job
+from ctdbpy.runtime import checks, jobs, service_control
+from ctdbpy.runtime.node import Node
 from ctdbpy.runtime.service_control import Daemon
 from ctdbpy.runtime.state import Lifetime, StateFile
 from ctdbpy.servers.domain import keytab_file
@@ -26,6 +25,7 @@ from ctdbpy.servers.nfs.export_table import Export, rules_of
 from ctdbpy.servers.nfs.local_state import state_dir
 from ctdbpy.servers.nfs.servers.base import NfsServer, read_optional, write_if_changed
 from ctdbpy.servers.nfs.servers.kernel import KernelServer
+from ctdbpy.servers.nfs.subject import WATCH_NFS_KEYTAB
 from ctdbpy.waiting import readable
 
 _SERVICE: Final = "nfs"
@@ -43,8 +43,6 @@ _BY_NAME: Final = (
     f"{_HEADER}[Translation]\nGSS-Methods = regex\n[Regex]\nUser-Regex = (.+)\nGroup-Regex = (.+)\n"
 )
 _OWN_MAPPING: Final = re.compile(r"(?im)^\s*(Local-Realms|GSS-Methods|Method(?!\s*=\s*nsswitch\s*$))\s*=")
-
-JOB: Final = Job("nfs-keytab", timeout_s=None, is_essential=True)
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,9 +86,9 @@ def configure(server: NfsServer, exports: list[Export]) -> None:
     has_own = any(each.is_own for each in entries)
     # Keys outlast their exports: a Linux client uses them for its NFSv4 lease with any export.
     if is_wanted := has_own or any("options" not in each or not entries for each in secured):
-        _WANTED.write(server.event, _Wanted(str(keytab), is_needed=bool(secured)))
+        _WANTED.write(server.node, _Wanted(str(keytab), is_needed=bool(secured)))
     else:
-        _WANTED.delete(server.event)
+        _WANTED.delete(server.node)
     # NFS-Ganesha reads this only when it starts, so it gets it before the first export needs it.
     mapping = _BY_NAME * is_wanted if isinstance(server, KernelServer) else _BY_PAC
     file = server.etc / "idmapd.conf.d/ctdbpy.conf"
@@ -101,44 +99,44 @@ def configure(server: NfsServer, exports: list[Export]) -> None:
         file.unlink(missing_ok=True)
 
 
-def update(event: ScriptEvent, *, registers: bool = True) -> str:
+def update(node: Node, *, registers: bool = True) -> str:
     """Update the keytab if needed. Returns what has failed, or "".
 
     registers: also register the principal after each join, which needs a domain controller.
     """
-    if not (wanted := _WANTED.read(event)):
+    if not (wanted := _WANTED.read(node)):
         return ""
     from ctdbpy.servers.domain import keytabs
 
     keytab = Path(wanted.keytab)
-    with checks.locked(state_dir(event) / "kerberos.lock"):
-        seqnum = keytabs.secrets_seqnum(event)
-        if _last_result(event).inputs == (wanted, seqnum, _changed_ns(keytab)):
+    with checks.locked(state_dir(node) / "kerberos.lock"):
+        seqnum = keytabs.secrets_seqnum(node)
+        if _last_result(node).inputs == (wanted, seqnum, _changed_ns(keytab)):
             return ""
         try:
-            written_ns = _update(event, keytab, is_needed=wanted.is_needed, registers=registers)
+            written_ns = _update(node, keytab, is_needed=wanted.is_needed, registers=registers)
         except (CtdbpyError, OSError) as error:
-            _RESULT.write(event, _Result(error=str(error)))
+            _RESULT.write(node, _Result(error=str(error)))
             return str(error)
-        _RESULT.write(event, _Result(inputs=(wanted, seqnum, written_ns) if registers else None))
+        _RESULT.write(node, _Result(inputs=(wanted, seqnum, written_ns) if registers else None))
     return ""
 
 
-def follow(event: ScriptEvent) -> None:
+def follow(node: Node) -> None:
     """Have the agent run `watch`, if the server uses the cluster's keys."""
-    if _WANTED.exists(event):
-        jobs.follow(event, JOB)
+    if _WANTED.exists(node):
+        jobs.follow(node, WATCH_NFS_KEYTAB)
 
 
-def watch(event: ScriptEvent) -> None:
+def watch(node: Node) -> None:
     """Call `update` until the daemon exits, or the keys are no longer wanted. `check` reports failures.
 
     It polls, because Samba tells no other node of a new password.
     """
     with socket.socket(socket.AF_UNIX) as daemon:
-        daemon.connect(str(configured.daemon_socket(event)))
-        while _WANTED.exists(event) and event.is_enabled("60.nfs"):
-            pause_s = _RETRY_S if update(event) else _POLL_S
+        daemon.connect(str(node.daemon_socket))
+        while _WANTED.exists(node) and node.is_enabled("60.nfs"):
+            pause_s = _RETRY_S if update(node) else _POLL_S
             # The daemon sends nothing to a client that has asked for nothing.
             if readable([daemon], pause_s):
                 return
@@ -146,25 +144,25 @@ def watch(event: ScriptEvent) -> None:
 
 def check(server: NfsServer) -> None:
     """Report a failed update. Raises ServiceError if the server refuses tickets that others may accept."""
-    event = server.event
-    wanted = _WANTED.read(event)
+    node = server.node
+    wanted = _WANTED.read(node)
     if wanted is None or not wanted.is_needed:
         return
-    if error := _last_result(event).error:
+    if error := _last_result(node).error:
         if error != _NO_DOMAIN and not _entries(server.keytab):
             raise ServiceError(codes.NFS_KERBEROS_FAILING(error=error))
-        event.conditions.append(codes.NFS_KERBEROS_FAILING(error=error))
+        node.conditions.append(codes.NFS_KERBEROS_FAILING(error=error))
     start_helper(server)
 
 
 def start_helper(server: NfsServer) -> None:
     """Start rpc.svcgssd if the cluster's keys need it. Raises ServiceError."""
     is_needed = isinstance(server, KernelServer) and any(each.is_own for each in _entries(server.keytab))
-    if is_needed and not service_control.is_running(server.event, _SVCGSSD):
-        service_control.start(server.event, _SVCGSSD)
+    if is_needed and not service_control.is_running(server.node, _SVCGSSD):
+        service_control.start(server.node, _SVCGSSD)
 
 
-def _update(event: ScriptEvent, keytab: Path, *, is_needed: bool, registers: bool) -> int:
+def _update(node: Node, keytab: Path, *, is_needed: bool, registers: bool) -> int:
     """Returns the keytab's time of change."""
     from ctdbpy.servers.domain import machine_account
 
@@ -179,9 +177,9 @@ def _update(event: ScriptEvent, keytab: Path, *, is_needed: bool, registers: boo
         keytab, [keytab_file.own_entry(each, *key) for each in principals for key in account.keys]
     )
     written_ns = _changed_ns(keytab)
-    if registers and _REGISTERED.read(event) != (principals, account.joined):
+    if registers and _REGISTERED.read(node) != (principals, account.joined):
         account.register(_SERVICE)
-        _REGISTERED.write(event, (principals, account.joined))
+        _REGISTERED.write(node, (principals, account.joined))
     return written_ns
 
 
@@ -196,5 +194,5 @@ def _changed_ns(keytab: Path) -> int:
     return keytab.stat().st_ctime_ns if keytab.exists() else 0
 
 
-def _last_result(event: ScriptEvent) -> _Result:
-    return _RESULT.read(event) or _Result()
+def _last_result(node: Node) -> _Result:
+    return _RESULT.read(node) or _Result()

@@ -7,16 +7,16 @@ import os
 from pathlib import Path
 from typing import Final
 
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
 
 FORWARDING_SCRIPT: Final = "61.nlm-forward.script"
 
 
-def is_forwarding(event: ScriptEvent) -> bool:
+def is_forwarding(node: Node) -> bool:
     """Whether one lock manager serves all nodes (61.nlm-forward)."""
-    return os.access(event.base / "events" / "legacy" / FORWARDING_SCRIPT, os.X_OK)
+    return os.access(node.base / "events" / "legacy" / FORWARDING_SCRIPT, os.X_OK)
 
 
-def state_dir(event: ScriptEvent) -> Path:
+def state_dir(node: Node) -> Path:
     """The directory where 60.nfs keeps files between events."""
-    return event.state_dir("60.nfs")
+    return node.state_dir("60.nfs")

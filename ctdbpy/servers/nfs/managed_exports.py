@@ -16,8 +16,7 @@ from typing import Final
 from ctdbpy.conditions import codes
 from ctdbpy.errors import CtdbpyError, ServiceError
 from ctdbpy.runtime import addresses, checks, script_setup, supervisor
-from ctdbpy.runtime.actions import action
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
 from ctdbpy.runtime.state import StateFile
 from ctdbpy.servers.facts.nfs_servers import NfsState
 from ctdbpy.servers.nfs import kerberos, setup
@@ -50,13 +49,12 @@ _READ_BACK_S: Final = StateFile("60.nfs/exports.read-back", float)
 _ACCOUNTS_NS: Final = StateFile("60.nfs/accounts", list[int])
 
 
-@action("exports.inspect", script=SCRIPT, needs_trust=False)
-def inspect(event: ScriptEvent, *, cached: bool = False) -> NfsState:
+def inspect(node: Node, *, cached: bool = False) -> NfsState:
     """Describe this node's server. Changes nothing. cached: name the exports that its file has."""
-    managed = None if cached else _WANTED.read(event)
+    managed = None if cached else _WANTED.read(node)
     if managed is None:
-        managed = _WRITTEN.read(event) or []
-    server = configured_server(event)
+        managed = _WRITTEN.read(node) or []
+    server = configured_server(node)
     is_installed = bool(shutil.which("ganesha.nfsd" if isinstance(server, Ganesha) else "exportfs"))
     ganesha, is_new = server if isinstance(server, Ganesha) and is_installed else None, setup.is_new(server)
     is_ours = setup.is_ours_to_start(server)
@@ -64,7 +62,7 @@ def inspect(event: ScriptEvent, *, cached: bool = False) -> NfsState:
         is_ganesha=isinstance(server, Ganesha),
         is_installed=is_installed,
         is_new=is_new,
-        is_enabled=event.is_enabled(SCRIPT),
+        is_enabled=node.is_enabled(SCRIPT),
         is_running=is_installed and _is_running(server),
         has_warnings=is_installed and not is_new and bool(server.configuration_warnings()),
         has_glusterd=any(Path("/var/lib/glusterd/vols").glob("*")),
@@ -72,103 +70,103 @@ def inspect(event: ScriptEvent, *, cached: bool = False) -> NfsState:
         acl_faults=ganesha_acls.faults(ganesha) if ganesha else {},
         crashes_on_gluster=bool(ganesha and ganesha.crashes_on_gluster),
         mounts_by_pseudo=is_new or bool(ganesha and ganesha.configuration().is_on("mount_path_pseudo")),
-        is_forwarding=is_forwarding(event),
+        is_forwarding=is_forwarding(node),
         why_not_forward=nlm_forwarding.why_not_on_host() if is_ours else _NOT_NEW,
         versions=[3] if is_new and not ganesha else list(server.profile().versions if is_installed else ()),
         keeps_unknown_users=bool(ganesha and setup.keeps_unknown_users(ganesha, is_new=is_new)),
         manages_gids=server.manages_gids if isinstance(server, KernelServer) else None,
         can_nest=True,
         ceph_exports_max=ganesha.ceph_exports_max if ganesha else 0,
-        refused=_REFUSED.read(event) or {},
+        refused=_REFUSED.read(node) or {},
         managed=managed,
         by_hand=server.exports_by_hand() if is_installed else [],
     )
 
 
-def set_wanted(event: ScriptEvent, exports: list[Export]) -> None:
+def set_wanted(node: Node, exports: list[Export]) -> None:
     """Hand over the exports. A new daemon starts without them, so none that is out of date is applied."""
-    _WANTED.write(event, exports)
+    _WANTED.write(node, exports)
 
 
-def apply(event: ScriptEvent) -> dict[str, str]:
+def apply(node: Node) -> dict[str, str]:
     """Bring this node's server in line with them. Returns why it refuses exports, by path."""
-    script_setup.mark_set_up(event, SCRIPT)
-    server = configured_server(event)
-    if mount_guard.is_stopped(event, "nfs"):
+    script_setup.mark_set_up(node, SCRIPT)
+    server = configured_server(node)
+    if mount_guard.is_stopped(node, "nfs"):
         # It may have been stopped because it had nothing to serve.
-        write_file(event, server)
+        write_file(node, server)
         with suppress(ServiceError):
-            mount_guard.enforce_mounts(event, file_server_of(server))
+            mount_guard.enforce_mounts(node, file_server_of(server))
     if isinstance(server, Ganesha):
         service = supervisor.SupervisedService(SCRIPT, server.daemon, server.start_nfs, server.check_ready)
         # It may have been started a moment ago. `_apply` reports a server that does not answer.
         with suppress(ServiceError):
-            supervisor.wait_ready(event, service)
-    refused = _apply(event, server)
-    kerberos.follow(event)
-    if error := kerberos.update(event):
+            supervisor.wait_ready(node, service)
+    refused = _apply(node, server)
+    kerberos.follow(node)
+    if error := kerberos.update(node):
         return {
-            each["path"]: error for each in _WANTED.read(event) or () if kerberos.is_used_by(each)
+            each["path"]: error for each in _WANTED.read(node) or () if kerberos.is_used_by(each)
         } | refused
     kerberos.start_helper(server)
     return refused
 
 
-def follow_accounts(event: ScriptEvent) -> None:
+def follow_accounts(node: Node) -> None:
     """After a change of the node's or the domain's users or groups, have the server look them up again."""
     changed_ns = [Path("/etc", name).stat().st_ctime_ns for name in ("passwd", "group")]
-    if in_domain_s := GROUPS_CHANGED_S.read(event):
+    if in_domain_s := GROUPS_CHANGED_S.read(node):
         changed_ns.append(round(in_domain_s * 1e9))
-    if _ACCOUNTS_NS.read(event) != changed_ns and (in_domain_s or _WANTED.read(event)):
-        if _is_running(server := configured_server(event)):
+    if _ACCOUNTS_NS.read(node) != changed_ns and (in_domain_s or _WANTED.read(node)):
+        if _is_running(server := configured_server(node)):
             server.forget_groups()
-        _ACCOUNTS_NS.write(event, changed_ns)
+        _ACCOUNTS_NS.write(node, changed_ns)
 
 
-def with_quotas(event: ScriptEvent, *, without_mounted: bool) -> list[str]:
+def with_quotas(node: Node, *, without_mounted: bool) -> list[str]:
     """The directories with a quota. without_mounted: only those that the server reaches by an FSAL."""
-    limited = (each for each in _WANTED.read(event) or () if each.get("quota"))
+    limited = (each for each in _WANTED.read(node) or () if each.get("quota"))
     return [each["path"] for each in limited if each.get("fsal") or not without_mounted]
 
 
-def is_applying(event: ScriptEvent) -> bool:
+def is_applying(node: Node) -> bool:
     """Whether another process updates the server. That can take longer than a health check may wait."""
-    return checks.is_locked(_lock_file(event))
+    return checks.is_locked(_lock_file(node))
 
 
-def write_file(event: ScriptEvent, server: NfsServer) -> None:
+def write_file(node: Node, server: NfsServer) -> None:
     """Update the server's file. If that fails, it keeps the old one, and the status has a warning."""
-    with checks.tolerate_check_errors(event), checks.locked(_lock_file(event)):
-        _write_file(event, server)
+    with checks.tolerate_check_errors(node), checks.locked(_lock_file(node)):
+        _write_file(node, server)
         if isinstance(server, Ganesha):
             ganesha_waiters.configure(server)
 
 
-def withdraw(event: ScriptEvent, server: NfsServer) -> None:
+def withdraw(node: Node, server: NfsServer) -> None:
     """Take the managed exports out of the file of a server that is stopped. Raises OSError."""
-    if _WRITTEN.read(event):
-        set_wanted(event, [])
-        write_file(event, server)
+    if _WRITTEN.read(node):
+        set_wanted(node, [])
+        write_file(node, server)
 
 
-def monitor(event: ScriptEvent, server: NfsServer) -> None:
+def monitor(node: Node, server: NfsServer) -> None:
     """Apply the exports, and report dangerous settings. Neither moves an address: the server still works."""
     try:
-        for path, reason in _apply(event, server).items():
-            event.conditions.append(codes.EXPORT_REFUSED(path=path, error=reason))
-        follow_accounts(event)
+        for path, reason in _apply(node, server).items():
+            node.conditions.append(codes.EXPORT_REFUSED(path=path, error=reason))
+        follow_accounts(node)
         if isinstance(server, Ganesha):
-            event.conditions.extend(ganesha_cache.conditions(server))
-            event.conditions.extend(ganesha_waiters.conditions(server) + waker.conditions(event))
-            exports = _WRITTEN.read(event) or []
-            event.conditions.extend(ganesha_acls.check(server, exports))
+            node.conditions.extend(ganesha_cache.conditions(server))
+            node.conditions.extend(ganesha_waiters.conditions(server) + waker.conditions(node))
+            exports = _WRITTEN.read(node) or []
+            node.conditions.extend(ganesha_acls.check(server, exports))
     except (CtdbpyError, OSError) as error:
-        event.conditions.append(codes.EXPORTS_NOT_APPLIED(error=error))
+        node.conditions.append(codes.EXPORTS_NOT_APPLIED(error=error))
 
 
-def _apply(event: ScriptEvent, server: NfsServer) -> dict[str, str]:
-    with checks.locked(_lock_file(event)):
-        exports = _write_file(event, server)
+def _apply(node: Node, server: NfsServer) -> dict[str, str]:
+    with checks.locked(_lock_file(node)):
+        exports = _write_file(node, server)
         if exports is None:
             return {}
         unmounted = server.unmounted_exports()
@@ -176,41 +174,41 @@ def _apply(event: ScriptEvent, server: NfsServer) -> dict[str, str]:
         exports = [each for each in exports if each["path"] not in unmounted]
         if not _is_running(server):
             return {each["path"]: "the NFS server does not run; see its log" for each in exports}
-        stored = _PENDING.read(event) or {}
+        stored = _PENDING.read(node) or {}
         postponed = {number: path for number, path in stored.items() if number in closed}
         pending = {int(number): path for number, path in stored.items() if number not in closed}
         paths = {each["export_id"]: each["path"] for each in exports}
         unchanged = [each for each in exports if each["export_id"] not in pending]
         for number, how in _read_back_unchanged(server, unchanged).items():
-            event.warnings.append(f"the export {paths[number]!r} is applied again: {how}")
+            node.warnings.append(f"the export {paths[number]!r} is applied again: {how}")
             pending[number] = paths[number]
         refused = server.update_exports(exports, pending)
         changed = [each for each in exports if each["export_id"] in pending and each["path"] not in refused]
         refused |= {paths[number]: how for number, how in server.read_back(changed).items()}
         if pending:
             failed = {str(key): path for key, path in pending.items() if path in refused}
-            _PENDING.write(event, postponed | failed)
-        _REFUSED.write(event, refused)
+            _PENDING.write(node, postponed | failed)
+        _REFUSED.write(node, refused)
         return refused
 
 
 def _read_back_unchanged(server: NfsServer, exports: list[Export]) -> dict[int, str]:
     """Read all these exports back, unless the server needs a longer pause after the last time."""
     if pause_s := server.read_back_pause_s(exports):
-        last_s = _READ_BACK_S.read(server.event)
+        last_s = _READ_BACK_S.read(server.node)
         if last_s is not None and 0 <= time.monotonic() - last_s < pause_s:
             return {}
-        _READ_BACK_S.write(server.event, time.monotonic())
+        _READ_BACK_S.write(server.node, time.monotonic())
     return server.read_back(exports)
 
 
-def _write_file(event: ScriptEvent, server: NfsServer) -> list[Export] | None:
+def _write_file(node: Node, server: NfsServer) -> list[Export] | None:
     """Returns the exports, or None if none were handed over."""
     if isinstance(server, Ganesha):
         ganesha_cache.record(server)
-    if (exports := _WANTED.read(event)) is None:
+    if (exports := _WANTED.read(node)) is None:
         return None
-    written = _WRITTEN.read(event) or []
+    written = _WRITTEN.read(node) or []
     # After an upgrade, or an edit by hand, the server may have loaded another text for any export.
     is_edited = not server.has_written(written)
     if written != exports or is_edited:
@@ -219,8 +217,8 @@ def _write_file(event: ScriptEvent, server: NfsServer) -> list[Export] | None:
             for each in written + exports
             if is_edited or each not in written or each not in exports
         }
-        _PENDING.write(event, (_PENDING.read(event) or {}) | changed)
-        _WRITTEN.write(event, exports)
+        _PENDING.write(node, (_PENDING.read(node) or {}) | changed)
+        _WRITTEN.write(node, exports)
     kerberos.configure(server, exports)
     server.write_exports(exports)
     return exports
@@ -230,5 +228,5 @@ def _is_running(server: NfsServer) -> bool:
     return bool(addresses.listeners(server.profile().port))
 
 
-def _lock_file(event: ScriptEvent) -> Path:
-    return state_dir(event) / "exports.lock"
+def _lock_file(node: Node) -> Path:
+    return state_dir(node) / "exports.lock"

@@ -21,7 +21,7 @@ from ctdbpy.net.rpc import oncrpc
 from ctdbpy.net.rpc.oncrpc import RpcService
 from ctdbpy.runtime import commands
 from ctdbpy.runtime.checks import report_long_wait, tolerate_check_errors
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
 from ctdbpy.runtime.state import StateFile
 from ctdbpy.servers.nfs.servers.base import LOCALHOST, ServerProfile
 
@@ -59,9 +59,9 @@ DEFAULTS: Final = (
 )
 
 
-def load_checks(event: ScriptEvent) -> list[NfsCheck]:
+def load_checks(node: Node) -> list[NfsCheck]:
     """The checks of this node, in their order. Raises CheckError about a file that cannot be read."""
-    directory = Path(event.option("CTDB_NFS_CHECKS_DIR", str(event.base / "nfs-checks.d")))
+    directory = Path(node.option("CTDB_NFS_CHECKS_DIR", str(node.base / "nfs-checks.d")))
     return [read(file) for file in list_check_files(directory)] or list(DEFAULTS)
 
 
@@ -74,7 +74,7 @@ def read(file: Path) -> NfsCheck:
 
 
 def run(
-    event: ScriptEvent,
+    node: Node,
     checks: list[NfsCheck],
     restart: Callable[[str], None],
     *,
@@ -88,13 +88,13 @@ def run(
     is_starting: whether the server is still on its way up. A restart would then only begin that again.
     Raises ServiceError if a service has failed often enough to make the node unhealthy.
     """
-    counts = _FAILURES.read(event) or {}
-    statistics = _STATISTICS.read(event) or {}
+    counts = _FAILURES.read(node) or {}
+    statistics = _STATISTICS.read(node) or {}
     checks = [check for check in checks if _is_offered(check, profile)]
 
     def run_all() -> list[_Result]:
         with ThreadPoolExecutor(max(1, len(checks))) as pool:
-            return list(pool.map(lambda check: _run_check(event, check, profile, statistics), checks))
+            return list(pool.map(lambda check: _run_check(node, check, profile, statistics), checks))
 
     def may_be_stalled(results: list[_Result]) -> bool:
         silent = {c.program for c, r in zip(checks, results, strict=True) if r.is_silent and not r.is_busy}
@@ -104,7 +104,7 @@ def run(
     if may_be_stalled(results):
         # Silence is the server's fault only if its storage answers.
         is_storage_healthy = wait_for_storage()
-        with report_long_wait(event, lambda: codes.SERVER_HANGS(server="the NFS server")):
+        with report_long_wait(node, lambda: codes.SERVER_HANGS(server="the NFS server")):
             results = run_all()
             while may_be_stalled(results) and not is_storage_healthy:
                 results = run_all()
@@ -114,7 +114,7 @@ def run(
             name, reason = check.service, result.reason
             statistics[name] = result.statistics
             if result.is_busy:
-                event.warnings.append(f"{reason}; it counts as busy, because its statistics have changed")
+                node.warnings.append(f"{reason}; it counts as busy, because its statistics have changed")
                 reason = ""
             counts[name] = counts.get(name, 0) + 1 if reason else 0
             failures = counts[name]
@@ -125,26 +125,26 @@ def run(
             if is_unhealthy and not failure:
                 failure = f"{reason} ({times})"
             elif not is_unhealthy:
-                event.warnings.append(f"{reason} ({times})")
+                node.warnings.append(f"{reason} ({times})")
             if check.restart_every and failures % check.restart_every == 0 and not is_starting():
-                event.warnings.append(f"{name} is restarted")
-                _restart(event, check, restart)
+                node.warnings.append(f"{name} is restarted")
+                _restart(node, check, restart)
     finally:
         try:
-            _FAILURES.write(event, counts)
-            _STATISTICS.write(event, statistics)
+            _FAILURES.write(node, counts)
+            _STATISTICS.write(node, statistics)
         except CheckError as error:
-            event.conditions.append(codes.CHECK_FAILED(error=error))
+            node.conditions.append(codes.CHECK_FAILED(error=error))
             # Failures that cannot be counted would never reach the threshold.
             failure = failure or next((r.reason for r in results if r.reason and not r.is_busy), "")
     if failure:
         raise ServiceError(failure)
 
 
-def reset_counters(event: ScriptEvent) -> None:
+def reset_counters(node: Node) -> None:
     """Reset all failure counters."""
-    _FAILURES.delete(event)
-    _STATISTICS.delete(event)
+    _FAILURES.delete(node)
+    _STATISTICS.delete(node)
 
 
 # -- private -----------------------------------------------------------------------------------
@@ -170,24 +170,22 @@ def _is_offered(check: NfsCheck, profile: ServerProfile) -> bool:
     return 3 in profile.versions and (profile.has_lock_manager or check.program not in ("nlockmgr", "status"))
 
 
-def _run_check(
-    event: ScriptEvent, check: NfsCheck, profile: ServerProfile, before: dict[str, str]
-) -> _Result:
+def _run_check(node: Node, check: NfsCheck, profile: ServerProfile, before: dict[str, str]) -> _Result:
     reason, is_silent = "", False
     try:
-        with tolerate_check_errors(event):
+        with tolerate_check_errors(node):
             if check.command("check"):
-                _shell(event, check.command("check"))
+                _shell(node, check.command("check"))
             else:
-                _ping_service(event, check, profile)
+                _ping_service(node, check, profile)
     except ServiceError as error:
         reason, is_silent = str(error), isinstance(error, oncrpc.RpcTimeoutError)
-    current = _statistics(event, check)
+    current = _statistics(node, check)
     is_busy = is_silent and bool(current) and before.get(check.service, current) != current
     return _Result(reason, is_silent, is_busy, current)
 
 
-def _ping_service(event: ScriptEvent, check: NfsCheck, profile: ServerProfile) -> None:
+def _ping_service(node: Node, check: NfsCheck, profile: ServerProfile) -> None:
     """Call procedure 0 of each configured version over each configured transport. Raises ServiceError."""
     service = _PROGRAMS[check.program]
     versions = (check.versions if check.program != "portmapper" else ()) or (service.version,)
@@ -200,7 +198,7 @@ def _ping_service(event: ScriptEvent, check: NfsCheck, profile: ServerProfile) -
         option, default = (
             ("CTDB_RPCINFO_LOCALHOST6", "::1") if is_ipv6 else ("CTDB_RPCINFO_LOCALHOST", LOCALHOST)
         )
-        address = event.option(option, (is_nfs_server and profile.address) or default)
+        address = node.option(option, (is_nfs_server and profile.address) or default)
         transport = "tcp" if is_nfs_server and not profile.serves_udp else family.removesuffix("6")
         # A server need not register version 4 with the port mapper, nor serve it by UDP.
         version_4 = (address, RpcService("nfs", oncrpc.NFS, 4, profile.port), "tcp")
@@ -225,39 +223,39 @@ def _call_null(address: str, service: RpcService, transport: str) -> None:
         oncrpc.null(address, service, transport, timeout_s=_RPC_TIMEOUT_S)
 
 
-def _statistics(event: ScriptEvent, check: NfsCheck) -> str:
+def _statistics(node: Node, check: NfsCheck) -> str:
     """The output of the check's statistics command; empty if there is none, or if it fails."""
     if not check.command("stats"):
         return ""
     try:
         if check in DEFAULTS:  # This saves each health check a shell.
             return _KERNEL_STATISTICS.read_text(encoding="ascii")
-        return _shell(event, check.command("stats"))
+        return _shell(node, check.command("stats"))
     except (ServiceError, OSError):
         return ""
 
 
-def _restart(event: ScriptEvent, check: NfsCheck, restart: Callable[[str], None]) -> None:
+def _restart(node: Node, check: NfsCheck, restart: Callable[[str], None]) -> None:
     try:
         if not check.command("start"):
             restart(check.service)
             return
         for verb in ("stop", "debug", "start"):
             if check.command(verb):
-                output = _shell(event, check.command(verb), check=verb == "start")
+                output = _shell(node, check.command(verb), check=verb == "start")
                 if verb == "debug":
-                    event.warnings.extend(output.splitlines())
+                    node.warnings.extend(output.splitlines())
     except ServiceError as error:
-        event.warnings.append(str(error))
+        node.warnings.append(str(error))
 
 
-def _shell(event: ScriptEvent, line: str, *, check: bool = True) -> str:
+def _shell(node: Node, line: str, *, check: bool = True) -> str:
     """Run a command of a check file, which may use the functions of event scripts. Returns its output."""
-    functions = '. "$CTDB_BASE/functions"; ' if (event.base / "functions").exists() else ""
+    functions = '. "$CTDB_BASE/functions"; ' if (node.base / "functions").exists() else ""
     return commands.run(
         ["sh", "-c", functions + line],
         timeout_s=_COMMAND_TIMEOUT_S,
         check=check,
-        environ={"CTDB_BASE": str(event.base)},
+        environ={"CTDB_BASE": str(node.base)},
         title=f"sh -c {line}",
     ).output

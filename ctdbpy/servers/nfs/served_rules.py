@@ -12,8 +12,8 @@ from collections.abc import Iterator
 from typing import Protocol
 
 from ctdbpy.errors import InvalidArgument
-from ctdbpy.runtime.actions import script_options
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
+from ctdbpy.runtime.options import script_options
 from ctdbpy.servers.facts.locations import Location
 from ctdbpy.servers.facts.nfs_servers import ConfiguredExport
 from ctdbpy.servers.nfs.client_rules import NOBODY, Rule, ServedExport
@@ -32,16 +32,16 @@ class Document(Protocol):
     def export_rows(self) -> list[Export]: ...
 
 
-def served_rules(event: ScriptEvent, document: Document) -> list[ServedExport]:
+def served_rules(node: Node, document: Document) -> list[ServedExport]:
     """The exports with this document, which need not be committed. Raises ServiceError.
 
-    The event may be one of any script. The rule for the node's own sentinel lock is left out.
+    The node may have the options of any script. The rule for the node's own sentinel lock is left out.
     """
     managed = document.export_rows()
-    if not managed and not event.is_enabled("60.nfs"):
+    if not managed and not node.is_enabled("60.nfs"):
         return []
-    with script_options("60.nfs", event.name) as nfs_event:
-        server = configured_server(nfs_event)
+    with script_options(node, "60.nfs") as nfs_node:
+        server = configured_server(nfs_node)
     if isinstance(server, Ganesha):
         return list(of_ganesha(server, managed))
     assert isinstance(server, KernelServer)

@@ -12,7 +12,7 @@ from typing import Final
 
 from ctdbpy.host.files.atomic import replace_file, rewrite_file
 from ctdbpy.runtime import commands, service_control
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
 from ctdbpy.servers.nfs.servers.base import NfsServer, read_optional, write_if_changed
 from ctdbpy.servers.nfs.servers.ganesha import Ganesha
 from ctdbpy.servers.nfs.servers.ganesha_risks import WITHOUT_NFSACL
@@ -45,7 +45,7 @@ _KERNEL_FILE: Final = "nfs.conf.d/ctdbpy.conf"
 _KERNEL_SETTINGS: Final = """{marker} All nodes need the same ports.
 [statd]
 port = {server.status_port}
-ha-callout = {server.event.base}/statd-callout
+ha-callout = {server.node.base}/statd-callout
 [mountd]
 port = {server.mount_port}
 [lockd]
@@ -61,10 +61,10 @@ def is_new(server: NfsServer) -> bool:
     if isinstance(server, KernelServer):
         files = [server.etc / "nfs.conf", *server.etc.glob("nfs.conf.d/*.conf")]
         is_configured = any(_KERNEL_CHOICE.search(read_optional(each)) for each in files)
-        return not (is_configured or server.event.is_enabled("60.nfs") or server.all_exports())
+        return not (is_configured or server.node.is_enabled("60.nfs") or server.all_exports())
     return (
         isinstance(server, Ganesha)
-        and not server.event.is_enabled("60.nfs")
+        and not server.node.is_enabled("60.nfs")
         and server.config_file.exists()
         and server.configuration_by_hand().is_empty
     )
@@ -73,10 +73,10 @@ def is_new(server: NfsServer) -> bool:
 def is_ours_to_start(server: NfsServer) -> bool:
     """Whether this is a server out of service that `configure_if_new` will configure, or has."""
     if isinstance(server, KernelServer) and (server.etc / _KERNEL_FILE).exists():
-        return not server.event.is_enabled("60.nfs")
+        return not server.node.is_enabled("60.nfs")
     return is_new(server) or (
         isinstance(server, Ganesha)
-        and not server.event.is_enabled("60.nfs")
+        and not server.node.is_enabled("60.nfs")
         and server.config_file.exists()
         and _MARKER.encode() in server.config_file.read_bytes()
     )
@@ -87,25 +87,25 @@ def keeps_unknown_users(server: Ganesha, *, is_new: bool) -> bool:
     return server.major_version >= 6 if is_new else server.configuration().is_on("Enable_RPC_Cred_Fallback")
 
 
-def configure_if_new(event: ScriptEvent, *, has_old_clients: bool) -> None:
+def configure_if_new(node: Node, *, has_old_clients: bool) -> None:
     """Configure such a server, and rpc.statd. Raises ServiceError and OSError.
 
     A node that was added later has another node's files already, and only has to mask the units.
     has_old_clients: an export comes from an earlier release, so its clients may use any version of NFS.
     """
-    server = configured_server(event)
+    server = configured_server(node)
     if isinstance(server, KernelServer) and is_ours_to_start(server):
         _configure_kernel(server, keeps_v4=has_old_clients)
     if not (isinstance(server, Ganesha) and is_ours_to_start(server)):
         return
-    is_systemd = service_control.is_systemd(server.event)
+    is_systemd = service_control.is_systemd(server.node)
     if is_systemd:
         _run("systemctl", "mask", *NOTIFYING_UNITS)
     if not is_new(server):
         return
     if is_systemd:
         _run("nfsconf", "--set", "statd", "port", str(server.status_port))
-        _run("nfsconf", "--set", "statd", "ha-callout", str(server.event.base / "statd-callout"))
+        _run("nfsconf", "--set", "statd", "ha-callout", str(server.node.base / "statd-callout"))
         options = Path(
             "/etc/sysconfig/ganesha" if Path("/etc/sysconfig").is_dir() else "/etc/ganesha/nfs-ganesha"
         )
@@ -122,7 +122,7 @@ def configure_if_new(event: ScriptEvent, *, has_old_clients: bool) -> None:
 
 
 def _configure_kernel(server: KernelServer, *, keeps_v4: bool) -> None:
-    if service_control.is_systemd(server.event):
+    if service_control.is_systemd(server.node):
         _run("systemctl", "mask", "rpc-statd-notify")
     if is_new(server):
         text = _KERNEL_SETTINGS.format(marker=_MARKER, server=server)

@@ -5,28 +5,29 @@ from __future__ import annotations
 
 from ctdbpy.errors import ServiceError
 from ctdbpy.runtime import configured
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.event import Event
+from ctdbpy.runtime.node import Node
 
 
-def run(event: ScriptEvent) -> None:
+def run(node: Node, event: Event) -> None:
     """`handover` runs the hand-over. `evict PID...` ends the CephFS sessions of dead NFS-Ganeshas."""
     match event.name:
         case "handover":
             from ctdbpy.servers.nfs.handover import process
 
-            process.run(event)
+            process.run(node, event.arguments)
         case "evict":
-            _evict(event)
+            _evict(node, event.arguments)
         case "add-client" | "del-client" | "notify" | "reclaim" | "watch":
             pass  # Callouts and helpers of earlier releases send these. The hand-over does their work.
         case _:
             raise ServiceError(f"cannot do '{event.name}': it must be handover or evict")
 
 
-def _evict(event: ScriptEvent) -> None:
+def _evict(node: Node, pids: tuple[str, ...]) -> None:
     from ctdbpy.config.schema.storage import options_of
     from ctdbpy.daemon.helpers.storage_drivers import cephfs
 
-    driver = cephfs.create(options_of(configured.settings(event).storage_driver or ""), 0, lambda _ids: ())
-    if summary := driver.release_servers(event.arguments):
-        event.output.append(summary)
+    driver = cephfs.create(options_of(configured.settings(node).storage_driver or ""), 0, lambda _ids: ())
+    if summary := driver.release_servers(pids):
+        node.output.append(summary)

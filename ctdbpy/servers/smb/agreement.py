@@ -20,8 +20,8 @@ from ctdbpy.client.nodes import Cluster, active
 from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Condition
 from ctdbpy.errors import CheckError, ClientError, ServiceError, StoreError
-from ctdbpy.runtime import addresses, checks, configured, script_database
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime import addresses, checks, script_database
+from ctdbpy.runtime.node import Node
 from ctdbpy.runtime.script_database import Topic
 from ctdbpy.runtime.state import StateFile
 from ctdbpy.servers.facts import compare
@@ -78,47 +78,43 @@ class _Comparison:
 _LAST: Final = StateFile("samba/comparison", _Comparison)
 
 
-def check(event: ScriptEvent, configuration: SambaConfiguration, *, has_storage: bool) -> None:
+def check(node: Node, configuration: SambaConfiguration, *, has_storage: bool) -> None:
     """Report differences. Raises ServiceError to keep a node that would refuse users from a first address.
 
     has_storage: the directories of the shares have just answered. Otherwise this does not touch them.
     """
     exposed = file_ids.find_exposed(configuration) if has_storage else []
     devices = file_ids.observe_devices(exposed)
-    result = _LAST.read(event)
+    result = _LAST.read(node)
     # During a recovery, or if a program hangs, the last result holds.
     with (
-        checks.tolerate_check_errors(event),
+        checks.tolerate_check_errors(node),
         suppress(ClientError, StoreError),
-        _connect(event) as connection,
+        node.connect(timeout_s=_DAEMON_TIMEOUT_S) as connection,
     ):
-        result = _compare_if_changed(event, connection, configuration, devices or None, result)
+        result = _compare_if_changed(node, connection, configuration, devices or None, result)
         if result is not None:
-            _LAST.write(event, result)
+            _LAST.write(node, result)
 
-    event.conditions.extend(_describe_unshared_locks(exposed, devices, _peer_devices(event, result, exposed)))
+    node.conditions.extend(_describe_unshared_locks(exposed, devices, _peer_devices(node, result, exposed)))
     if result is None:
         return
-    if result.lacking and addresses.public(event) and not addresses.hosted(event):
+    if result.lacking and addresses.public(node) and not addresses.hosted(node):
         raise ServiceError(result.lacking)
-    event.conditions.extend(result.differences)
+    node.conditions.extend(result.differences)
 
 
-def withdraw(event: ScriptEvent) -> None:
+def withdraw(node: Node) -> None:
     """Take this node out of the record, because it no longer runs Samba. Raises CtdbpyError."""
-    with _connect(event) as connection:
+    with node.connect(timeout_s=_DAEMON_TIMEOUT_S) as connection:
         _SAMBAS.withdraw(connection)
-
-
-def _connect(event: ScriptEvent) -> Connection:
-    return Connection(configured.daemon_socket(event), timeout_s=_DAEMON_TIMEOUT_S)
 
 
 # -- comparing ---------------------------------------------------------------------------------
 
 
 def _compare_if_changed(
-    event: ScriptEvent,
+    node: Node,
     connection: Connection,
     configuration: SambaConfiguration,
     devices: FileIds | None,
@@ -130,8 +126,8 @@ def _compare_if_changed(
     if seqnum is None or connection.pnn not in active(nodes):
         return last
     inputs = _Inputs(
-        shares=configuration_cache.version(event),
-        users=_checksum(_account_sources(event, connection)),
+        shares=configuration_cache.version(node),
+        users=_checksum(_account_sources(node, connection)),
         cluster=_checksum([seqnum, [each.flags for each in nodes]]),
     )
 
@@ -141,7 +137,7 @@ def _compare_if_changed(
             own = replace(own, shares=_observe_shares())
         # A directory service may have a lacking account by now.
         if last is None or inputs.users != last.inputs.users or last.lacking:
-            own = replace(own, users=_observe_users(event, configuration, own.users))
+            own = replace(own, users=_observe_users(node, configuration, own.users))
     except ServiceError as error:
         raise CheckError(str(error)) from None
 
@@ -177,16 +173,14 @@ def _describe_unshared_locks(
             yield codes.SHARE_LOCKS_UNSHARED(share=first, more=more)
 
 
-def _peer_devices(
-    event: ScriptEvent, last: _Comparison | None, exposed: list[ExposedShares]
-) -> list[FileIds]:
+def _peer_devices(node: Node, last: _Comparison | None, exposed: list[ExposedShares]) -> list[FileIds]:
     """The devices of the other nodes.
 
     A node publishes none if it runs an older release, or has 00.ctdb or the share check off. It is asked.
     """
     found = list(last.peer_devices) if last else []
     paths = [each.directory for each in exposed]
-    answers = space.ask_peers(event, "samba/devices", paths, only=last.unpublished if last else None)
+    answers = space.ask_peers(node, "samba/devices", paths, only=last.unpublished if last else None)
     for each in exposed:
         for answer in answers[each.directory]:
             if "device" in answer:
@@ -207,11 +201,9 @@ def _observe_shares() -> dict[str, dict[str, str]]:
     return shares
 
 
-def _observe_users(
-    event: ScriptEvent, configuration: SambaConfiguration, earlier: dict[str, str]
-) -> dict[str, str]:
+def _observe_users(node: Node, configuration: SambaConfiguration, earlier: dict[str, str]) -> dict[str, str]:
     users = accounts.describe_local(accounts.samba_users(configuration))
-    if event.is_enabled(_WINBIND):
+    if node.is_enabled(_WINBIND):
         # While winbindd has no answer, its last one holds.
         domain_users = accounts.describe_domain_users() or earlier.get(DOMAIN_USERS)
         if domain_users:
@@ -219,10 +211,10 @@ def _observe_users(
     return users
 
 
-def _account_sources(event: ScriptEvent, connection: Connection) -> list[object]:
+def _account_sources(node: Node, connection: Connection) -> list[object]:
     sources: list[object] = [connection.try_ask(Control.GET_DB_SEQNUM, db_id_of("passdb.tdb"))]
     sources += [os.stat(each).st_ctime_ns for each in _ACCOUNT_FILES if os.path.exists(each)]
-    if event.is_enabled(_WINBIND):
+    if node.is_enabled(_WINBIND):
         # Nothing on this host shows a change in the domain.
         sources.append(time.monotonic() // _DOMAIN_INTERVAL_S)
     return sources

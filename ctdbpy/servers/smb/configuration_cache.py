@@ -24,17 +24,17 @@ from functools import lru_cache
 from pathlib import Path
 from typing import Final
 
-from ctdbpy.client.connection import Connection
 from ctdbpy.conditions import codes
 from ctdbpy.config.schema import mounts
 from ctdbpy.errors import CheckError, ClientError, ServiceError
-from ctdbpy.runtime import checks, configured, jobs
+from ctdbpy.runtime import checks, jobs
 from ctdbpy.runtime.agent_files import AgentFiles
-from ctdbpy.runtime.event import ScriptEvent
-from ctdbpy.runtime.jobs import Job, Outcome
+from ctdbpy.runtime.declarations import Outcome
+from ctdbpy.runtime.node import Node
 from ctdbpy.runtime.state import StateFile
 from ctdbpy.servers.smb import testparm
 from ctdbpy.servers.smb.smb_conf import SambaConfiguration
+from ctdbpy.servers.smb.subject import CACHE_CONFIGURATION
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.records import db_id_of
 
@@ -98,118 +98,115 @@ class _Origin:
 _ORIGIN: Final = StateFile("samba/smb.conf.origin", _Origin)
 
 
-def load(event: ScriptEvent) -> SambaConfiguration | None:
+def load(node: Node) -> SambaConfiguration | None:
     """The cached configuration; None if there is none yet."""
-    cached = text(event)
+    cached = text(node)
     return _parse(cached) if cached else None
 
 
-def exists(event: ScriptEvent) -> bool:
+def exists(node: Node) -> bool:
     """Whether this node has cached a configuration since its daemon's start. This creates no directory."""
-    return _ORIGIN.exists(event)
+    return _ORIGIN.exists(node)
 
 
-def text(event: ScriptEvent) -> str:
+def text(node: Node) -> str:
     """The cached output; "" if there is none yet."""
     try:
-        return _file(event).read_text(encoding="utf-8", errors="replace").strip()
+        return _file(node).read_text(encoding="utf-8", errors="replace").strip()
     except FileNotFoundError:
         return ""
 
 
-def main_file(event: ScriptEvent) -> str:
+def main_file(node: Node) -> str:
     """The path of the smb.conf that testparm has last loaded; "" if it is unknown."""
-    origin = _ORIGIN.read(event)
+    origin = _ORIGIN.read(node)
     return origin.main_file if origin else ""
 
 
-def checksum(event: ScriptEvent) -> int:
+def checksum(node: Node) -> int:
     """A number that changes with the cached output."""
-    return zlib.crc32(text(event).encode())
+    return zlib.crc32(text(node).encode())
 
 
-def version(event: ScriptEvent) -> int:
+def version(node: Node) -> int:
     """A number that also changes after an edit that was undone before the cached output was renewed.
 
     It is for those who read the files themselves, and so may have seen that edit.
     """
-    origin = _ORIGIN.read(event)
+    origin = _ORIGIN.read(node)
     files = sorted(origin.sources.files.items()) if origin else []
-    return zlib.crc32(ascii(files).encode(), checksum(event))
+    return zlib.crc32(ascii(files).encode(), checksum(node))
 
 
-def current(event: ScriptEvent, age_max_s: float = _CURRENT_FOR_S) -> SambaConfiguration:
+def current(node: Node, age_max_s: float = _CURRENT_FOR_S) -> SambaConfiguration:
     """The configuration as it is now. The steps of a command share one run of testparm. Raises CheckError."""
-    cached = load(event) if _is_up_to_date(event, _ORIGIN.read(event), age_max_s) else None
+    cached = load(node) if _is_up_to_date(node, _ORIGIN.read(node), age_max_s) else None
     # A Samba that is not clustered has its own registry, of whose changes the daemon knows nothing.
     if cached is not None and cached.value("global", "clustering") == "yes":
         return cached
-    return read_now(event)
+    return read_now(node)
 
 
-def read_now(event: ScriptEvent) -> SambaConfiguration:
+def read_now(node: Node) -> SambaConfiguration:
     """Run testparm, and cache its output. Raises CheckError, and OSError if the node's disk is full."""
-    last = _ORIGIN.read(event)
-    sources = _Sources(_read_files(last.roots if last else ()), _registry_seqnum(event))
+    last = _ORIGIN.read(node)
+    sources = _Sources(_read_files(last.roots if last else ()), _registry_seqnum(node))
     try:
         dump = testparm.dump()
     except ServiceError as error:
         raise CheckError(str(error)) from None
 
     output = dump.text.strip()
-    if output != text(event):
-        _store(event, dump.text)
+    if output != text(node):
+        _store(node, dump.text)
     roots = sorted({dump.main_file, *_INCLUDE.findall(output)})
     _ORIGIN.try_write(
-        event, _Origin(zlib.crc32(output.encode()), roots, sources, time.monotonic(), dump.main_file)
+        node, _Origin(zlib.crc32(output.encode()), roots, sources, time.monotonic(), dump.main_file)
     )
     return _parse(output)
 
 
-def invalidate(event: ScriptEvent) -> None:
+def invalidate(node: Node) -> None:
     """Delete the cached output, so that the next event runs testparm."""
-    _file(event).unlink(missing_ok=True)
+    _file(node).unlink(missing_ok=True)
 
 
 # -- keeping it up to date ---------------------------------------------------------------------
 
 
-def follow(event: ScriptEvent) -> None:
+def follow(node: Node) -> None:
     """For `monitor`: have the cached output renewed if it may be old, and report why that fails.
 
     This waits for testparm only if no job would run, as for a script that is run by hand without a daemon.
     """
-    if not text(event):
+    if not text(node):
         return
-    with checks.tolerate_check_errors(event):
-        if not _has_agent(event):
-            event.conditions.extend(refresh(event).conditions or ())
-    jobs.follow(event, JOB)
+    with checks.tolerate_check_errors(node):
+        if not _has_agent(node):
+            node.conditions.extend(refresh(node).conditions or ())
+    jobs.follow(node, CACHE_CONFIGURATION)
 
 
-def refresh(event: ScriptEvent) -> Outcome:
+def refresh(node: Node) -> Outcome:
     """The function of `JOB`: run testparm unless its sources are unchanged."""
-    if not _is_up_to_date(event, _ORIGIN.read(event), _AGE_MAX_S):
+    if not _is_up_to_date(node, _ORIGIN.read(node), _AGE_MAX_S):
         try:
-            read_now(event)
+            read_now(node)
         except (CheckError, OSError) as error:
             return Outcome([codes.SAMBA_CONFIGURATION_STALE(error=error)])
     return Outcome()
 
 
-def _job_inputs(event: ScriptEvent) -> float | None:
+def job_inputs(node: Node) -> float | None:
     """None if the host's own disk proves the cached output to be current. Else the time, so the job runs."""
-    origin = _ORIGIN.read(event)
-    if origin and _are_quick_to_read(origin.sources.files) and _is_up_to_date(event, origin, _AGE_MAX_S):
+    origin = _ORIGIN.read(node)
+    if origin and _are_quick_to_read(origin.sources.files) and _is_up_to_date(node, origin, _AGE_MAX_S):
         return None
     return time.monotonic()
 
 
-JOB: Final = Job("smb-conf", timeout_s=3 * testparm.TIMEOUT_S, inputs=_job_inputs)
-
-
-def _has_agent(event: ScriptEvent) -> bool:
-    files = AgentFiles.of(event)
+def _has_agent(node: Node) -> bool:
+    files = AgentFiles.of(node)
     if not files.has_daemon or files.unanswered_s > _AGENT_ABSENT_AFTER_S:
         return False
     # A daemon that was killed has left its socket behind.
@@ -223,14 +220,14 @@ def _are_quick_to_read(paths: Collection[str]) -> bool:
     return all(mount is not None and mount.is_disk for mount in map(mounts.mount_of, paths))
 
 
-def _is_up_to_date(event: ScriptEvent, origin: _Origin | None, age_max_s: float) -> bool:
+def _is_up_to_date(node: Node, origin: _Origin | None, age_max_s: float) -> bool:
     """Whether testparm would print the cached output again. This reads only the files of the origin."""
-    if origin is None or not origin.is_complete or origin.checksum != checksum(event):
+    if origin is None or not origin.is_complete or origin.checksum != checksum(node):
         return False
     if not 0 <= time.monotonic() - origin.read_at_s < age_max_s:
         return False
     files = {path: _read(path).checksum for path in origin.sources.files}
-    return origin.sources == _Sources(files, _registry_seqnum(event))
+    return origin.sources == _Sources(files, _registry_seqnum(node))
 
 
 def _read_files(roots: Iterable[str]) -> dict[str, int]:
@@ -254,19 +251,19 @@ def _read(path: str) -> _File:
     return _File(0, b"")
 
 
-def _registry_seqnum(event: ScriptEvent) -> int | None:
+def _registry_seqnum(node: Node) -> int | None:
     try:
-        with Connection(configured.daemon_socket(event), timeout_s=_DAEMON_TIMEOUT_S) as connection:
+        with node.connect(timeout_s=_DAEMON_TIMEOUT_S) as connection:
             return connection.try_ask(Control.GET_DB_SEQNUM, db_id_of("registry.tdb")) or 0
     except ClientError:
         return None
 
 
-def _store(event: ScriptEvent, output: str) -> None:
-    temporary = event.state_dir("samba") / f"smb.{os.getpid()}"
+def _store(node: Node, output: str) -> None:
+    temporary = node.state_dir("samba") / f"smb.{os.getpid()}"
     try:
         temporary.write_text(output, encoding="utf-8")
-        temporary.rename(_file(event))
+        temporary.rename(_file(node))
     finally:
         temporary.unlink(missing_ok=True)
 
@@ -277,5 +274,5 @@ def _parse(output: str) -> SambaConfiguration:
     return SambaConfiguration.parse(output)
 
 
-def _file(event: ScriptEvent) -> Path:
-    return event.state / "samba/smb.conf"
+def _file(node: Node) -> Path:
+    return node.state / "samba/smb.conf"

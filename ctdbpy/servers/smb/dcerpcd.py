@@ -13,7 +13,8 @@ from typing import Final
 from ctdbpy.conditions import codes
 from ctdbpy.errors import CheckError, ServiceError
 from ctdbpy.runtime import checks, commands, service_control, supervisor
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.event import Event
+from ctdbpy.runtime.node import Node
 from ctdbpy.runtime.service_control import Daemon
 from ctdbpy.runtime.state import StateFile
 
@@ -31,50 +32,61 @@ _PING_TIMEOUT_S: Final = 2
 _SILENT: Final = StateFile("dcerpcd/silent", list[int])
 
 
-def run(event: ScriptEvent) -> None:
+def run(node: Node, event: Event) -> None:
     """Handle an event. Raises ServiceError on failure."""
-    name = event.option("CTDB_SERVICE_SAMBA_DCERPCD")
-    dcerpcd = replace(_DCERPCD, units=(name,)) if name else _DCERPCD
-    if not name and not service_control.has_unit(dcerpcd):  # Debian has none.
-        event = replace(event, environ={**event.environ, "CTDB_SERVICE_MANAGER": "commands"})
-    service = supervisor.SupervisedService(SCRIPT, dcerpcd, lambda: service_control.start(event, dcerpcd))
+    node, dcerpcd = _with_daemon(node)
+    service = supervisor.SupervisedService(SCRIPT, dcerpcd, lambda: service_control.start(node, dcerpcd))
     match event.name:
         case "startup":
-            service_control.restart(event, dcerpcd)
+            service_control.restart(node, dcerpcd)
         case "shutdown":
-            service_control.stop(event, dcerpcd)
+            service_control.stop(node, dcerpcd)
         case "reload":
-            service_control.reload(event, dcerpcd)
+            service_control.reload(node, dcerpcd)
         case "monitor":
-            supervisor.monitor(event, service, lambda: _monitor(event, dcerpcd))
+            supervisor.monitor(node, service, lambda: _monitor(node, dcerpcd))
         case supervisor.EXIT_EVENT:
-            supervisor.handle_exit(event, service)
+            supervisor.handle_exit(node, service)
         case _:
             pass  # other events are ignored
 
 
-def _monitor(event: ScriptEvent, dcerpcd: Daemon) -> None:
-    if not service_control.is_running(event, dcerpcd):
+def stop(node: Node) -> None:
+    """Stop the RPC servers. Raises ServiceError."""
+    service_control.stop(*_with_daemon(node))
+
+
+def _with_daemon(node: Node) -> tuple[Node, Daemon]:
+    """The node with the service manager that can run the daemon, and the daemon."""
+    name = node.option("CTDB_SERVICE_SAMBA_DCERPCD")
+    dcerpcd = replace(_DCERPCD, units=(name,)) if name else _DCERPCD
+    if not name and not service_control.has_unit(dcerpcd):  # Debian has none.
+        node = replace(node, environ={**node.environ, "CTDB_SERVICE_MANAGER": "commands"})
+    return node, dcerpcd
+
+
+def _monitor(node: Node, dcerpcd: Daemon) -> None:
+    if not service_control.is_running(node, dcerpcd):
         raise ServiceError(
             "samba-dcerpcd does not run; as a daemon of its own it needs "
             "'rpc start on demand helpers = no' in smb.conf"
         )
-    with checks.tolerate_check_errors(event):
-        _kill_hung(event, dcerpcd)
+    with checks.tolerate_check_errors(node):
+        _kill_hung(node, dcerpcd)
 
 
-def _kill_hung(event: ScriptEvent, dcerpcd: Daemon) -> None:
+def _kill_hung(node: Node, dcerpcd: Daemon) -> None:
     """Kill each process that misses two pings in a row. It is restarted, and its clients register again."""
     names = dict.fromkeys(service_control.processes(_WITNESS), _WITNESS.process)
     if main := service_control.main_process(dcerpcd):
         names[main] = dcerpcd.process
-    before = _SILENT.read(event) or []
+    before = _SILENT.read(node) or []
     unresponsive = [pid for pid in names if not _answers_ping(pid)]
-    _SILENT.write(event, unresponsive)
+    _SILENT.write(node, unresponsive)
     for pid in set(unresponsive).intersection(before):
         with suppress(ProcessLookupError):
             os.kill(pid, signal.SIGKILL)
-            event.conditions.append(codes.SERVER_KILLED(server=names[pid], pid=pid))
+            node.conditions.append(codes.SERVER_KILLED(server=names[pid], pid=pid))
 
 
 def _answers_ping(pid: int) -> bool:

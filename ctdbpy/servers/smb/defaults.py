@@ -26,8 +26,8 @@ from pathlib import Path
 from typing import Final
 
 from ctdbpy.host.files.atomic import replace_file
-from ctdbpy.runtime import addresses, configured
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime import addresses
+from ctdbpy.runtime.node import Node
 from ctdbpy.servers.smb import installation
 from ctdbpy.servers.smb.conf_files import CHANNELS_DIRECTORY, DEFAULTS_FILE
 from ctdbpy.servers.smb.smb_conf import SambaConfiguration, split_list
@@ -42,61 +42,61 @@ _BY_ADDRESS: Final = f"include = {CHANNELS_DIRECTORY}/%i"
 _OFFERS_PUBLIC_ADDRESS: Final = (4, 20)
 
 
-def write(event: ScriptEvent, configuration: SambaConfiguration) -> bool:
+def write(node: Node, configuration: SambaConfiguration) -> bool:
     """Bring the files up to date. Raises ServiceError.
 
     Returns whether smbd has to reload. The process for a new connection reads the files again by itself, but
     only after it has taken from its parent whether multichannel is on.
     """
-    if configured.daemon_socket(event).parent.resolve() != DEFAULTS_FILE.parent:
+    if node.daemon_socket.parent.resolve() != DEFAULTS_FILE.parent:
         return False  # This daemon has a directory of its own.
-    lines = [_MACOS, *_channel_settings(event, configuration)]
+    lines = [_MACOS, *_channel_settings(node, configuration)]
     needs_reload = False
     with suppress(OSError):
         was_off = _NO_MULTICHANNEL.encode() in _read(DEFAULTS_FILE)
         _store(DEFAULTS_FILE, lines)
         needs_reload = was_off != (_NO_MULTICHANNEL in lines)
-        _store_channels(_fixed_addresses(event) if _BY_ADDRESS in lines else [])
+        _store_channels(_fixed_addresses(node) if _BY_ADDRESS in lines else [])
     return needs_reload
 
 
-def warnings(event: ScriptEvent, configuration: SambaConfiguration) -> Iterator[str]:
+def warnings(node: Node, configuration: SambaConfiguration) -> Iterator[str]:
     """Whether smbd offers no channel at all, or channels that a failover does not reset."""
-    if not addresses.public(event) or configuration.value("global", _MULTICHANNEL) != "yes":
+    if not addresses.public(node) or configuration.value("global", _MULTICHANNEL) != "yes":
         return
-    if not _has_only_public(event, _named_interfaces(configuration)):
+    if not _has_only_public(node, _named_interfaces(configuration)):
         advice = f"set '{_NO_MULTICHANNEL}'"
-        if _offers_public_address(event):
+        if _offers_public_address(node):
             advice += ", or name only the public addresses in 'interfaces'"
         yield (
             "SMB multichannel offers this node's own addresses, and after a power loss clients wait for a "
             f"timeout on those channels: {advice}"
         )
-    elif not _offers_public_address(event):
+    elif not _offers_public_address(node):
         yield (
             "SMB multichannel offers no address, because this Samba leaves out the public ones, and Linux "
             f"clients get an error when they reconnect: set '{_NO_MULTICHANNEL}'"
         )
 
 
-def _channel_settings(event: ScriptEvent, configuration: SambaConfiguration) -> list[str]:
-    public = addresses.public(event)
+def _channel_settings(node: Node, configuration: SambaConfiguration) -> list[str]:
+    public = addresses.public(node)
     if not public:
         return []
     # In these two cases `interfaces` says more than what to offer.
     is_bound = configuration.value("global", "bind interfaces only") == "yes"
-    has_meaning = is_bound or event.is_enabled("48.netbios")
-    if _offers_public_address(event):
+    has_meaning = is_bound or node.is_enabled("48.netbios")
+    if _offers_public_address(node):
         return [] if has_meaning else [_format_interfaces(public), _BY_ADDRESS]
 
     # No `interfaces` here: if the administrator turns multichannel on, smbd needs addresses to offer.
     named = _named_interfaces(configuration)
-    is_off = _has_only_public(event, named) if named else not has_meaning
+    is_off = _has_only_public(node, named) if named else not has_meaning
     return [_NO_MULTICHANNEL] if is_off else []
 
 
-def _offers_public_address(event: ScriptEvent) -> bool:
-    return installation.recall_version(event) >= _OFFERS_PUBLIC_ADDRESS
+def _offers_public_address(node: Node) -> bool:
+    return installation.recall_version(node) >= _OFFERS_PUBLIC_ADDRESS
 
 
 def _named_interfaces(configuration: SambaConfiguration) -> set[str]:
@@ -105,9 +105,9 @@ def _named_interfaces(configuration: SambaConfiguration) -> set[str]:
     return {each.partition(";")[0].partition("/")[0] for each in words}
 
 
-def _has_only_public(event: ScriptEvent, named: set[str]) -> bool:
+def _has_only_public(node: Node, named: set[str]) -> bool:
     """No client can use the loopback, so that does not count."""
-    return bool(named) and named <= {*addresses.public_of_cluster(event), "lo", "127.0.0.1", "::1"}
+    return bool(named) and named <= {*addresses.public_of_cluster(node), "lo", "127.0.0.1", "::1"}
 
 
 def _format_interfaces(offered: Sequence[str]) -> str:
@@ -115,9 +115,9 @@ def _format_interfaces(offered: Sequence[str]) -> str:
     return f"interfaces = {' '.join(offered)} {offered[0]}/{64 if ':' in offered[0] else 24}"
 
 
-def _fixed_addresses(event: ScriptEvent) -> list[str]:
+def _fixed_addresses(node: Node) -> list[str]:
     """Without the loopback, where each health check connects: a file makes smbd load all shares again."""
-    own = map(ip_address, addresses.local().difference(addresses.public(event)))
+    own = map(ip_address, addresses.local().difference(addresses.public(node)))
     return [str(each) for each in own if not (each.is_loopback or each.is_link_local)]
 
 

@@ -20,7 +20,7 @@ from ctdbpy.conditions.condition import Condition
 from ctdbpy.config.schema.storage import CEPHFS
 from ctdbpy.errors import ServiceError
 from ctdbpy.runtime import checks
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
 from ctdbpy.runtime.state import StateFile
 from ctdbpy.servers.facts.locations import CEPH_NEW, DirectLocation, Location
 from ctdbpy.servers.facts.samba import CRASHING_SAMBA, find_colliding, find_twins
@@ -63,7 +63,7 @@ def why_unchecked(configuration: SambaConfiguration, name: str) -> str:
 
 
 def check(
-    event: ScriptEvent, configuration: SambaConfiguration, check_alive: Callable[[], None], *, after_s: float
+    node: Node, configuration: SambaConfiguration, check_alive: Callable[[], None], *, after_s: float
 ) -> None:
     """Look at the directories with each share's own Ceph user, and wait while Ceph stalls.
 
@@ -76,12 +76,12 @@ def check(
             by_session.setdefault(replace(location, path="/"), {})[name] = location
     if not by_session:
         return
-    state_dir = event.state_dir("shares/direct")
+    state_dir = node.state_dir("shares/direct")
     groups = {
         f"{next(iter(shares.values()))} as client.{root.user}": shares for root, shares in by_session.items()
     }
     with checks.report_long_wait(
-        event,
+        node,
         lambda: codes.DIRECTORY_HANGS(what="the share directory", path=directories.last_probed(state_dir)),
         check_alive,
         after_s=after_s,
@@ -93,20 +93,20 @@ def check(
     missing = []
     for shares, (refusal, found) in zip(groups.values(), results, strict=True):
         if refusal:
-            event.conditions.append(codes.CHECK_CANNOT_RUN(error=f"the share {min(shares)!r}: {refusal}"))
+            node.conditions.append(codes.CHECK_CANNOT_RUN(error=f"the share {min(shares)!r}: {refusal}"))
         findings |= {name: Finding(error=refusal) for name in shares} if refusal else found
         missing += [(shares[name], each["error"]) for name, each in found.items() if "error" in each]
     for location, error in missing[:1]:
         more = f"(and {len(missing) - 1} more)" if len(missing) > 1 else ""
-        event.conditions.append(
+        node.conditions.append(
             codes.DIRECTORY_UNREACHABLE(what="the share directory", path=location, error=error, more=more)
         )
-    _FINDINGS.try_write(event, findings)
+    _FINDINGS.try_write(node, findings)
 
 
-def last_findings(event: ScriptEvent) -> dict[str, Finding]:
+def last_findings(node: Node) -> dict[str, Finding]:
     """What the last health check has found, by the name of the share."""
-    return _FINDINGS.read(event) or {}
+    return _FINDINGS.read(node) or {}
 
 
 def locate_mounted(configuration: SambaConfiguration) -> dict[str, list[Location]]:

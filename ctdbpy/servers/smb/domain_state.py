@@ -6,7 +6,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final
 
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
 from ctdbpy.runtime.state import Lifetime, StateFile
 
 
@@ -27,7 +27,7 @@ DOMAIN_STATE: Final = StateFile("domain.json", DomainState, Lifetime.LASTING)
 GROUPS_CHANGED_S: Final = StateFile("domain/groups-changed", float)
 
 
-def member_name(event: ScriptEvent) -> str:
+def member_name(node: Node) -> str:
     """The cluster's name in DNS if this node is a member of a domain, else ""."""
-    found = DOMAIN_STATE.read(event)
+    found = DOMAIN_STATE.read(node)
     return found.member if found else ""

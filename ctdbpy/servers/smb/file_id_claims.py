@@ -20,8 +20,8 @@ from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Condition
 from ctdbpy.config.schema import mounts
 from ctdbpy.errors import CheckError, ClientError, StoreError
-from ctdbpy.runtime import configured, node_actions, script_database
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime import node_actions, script_database
+from ctdbpy.runtime.node import Node
 from ctdbpy.runtime.script_database import Topic
 from ctdbpy.runtime.state import StateFile
 from ctdbpy.servers.facts import compare
@@ -29,12 +29,11 @@ from ctdbpy.servers.facts.file_ids import FileIds
 from ctdbpy.servers.facts.published import Claim
 from ctdbpy.servers.smb import configuration_cache, file_ids
 from ctdbpy.servers.smb.smb_conf import SambaConfiguration
+from ctdbpy.servers.smb.subject import RELEASE_FILE_IDS
 from ctdbpy.servers.storage import directories
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.nodes import NodeEntry
 
-#: The node action with which a node asks another one to give up its claim.
-RELEASE_ACTION: Final = "smbd.release"
 _CLAIMS: Final = Topic("ctdbpy file ids", Claim)
 _PROBE_TIMEOUT_S, _DAEMON_TIMEOUT_S, _RELEASE_TIMEOUT_S = 2.0, 5.0, 8.0
 
@@ -60,12 +59,12 @@ class _Memory:
 _MEMORY: Final = StateFile("samba/file-ids", _Memory)
 
 
-def find_conflict(event: ScriptEvent, *, is_stopped: bool) -> Condition | None:
+def find_conflict(node: Node, *, is_stopped: bool) -> Condition | None:
     """Why smbd must not run now. Otherwise the node has its claim, or cannot ask and has not changed.
 
     is_stopped: smbd has no connections with earlier ids. The caller holds the lock of the mounts.
     """
-    memory = _observe(event, _MEMORY.read(event) or _Memory())
+    memory = _observe(node, _MEMORY.read(node) or _Memory())
     # An unmounted file system may still have clients. One without shares has none.
     table = mounts.read_mounts()
     served = {at: ids for at, ids in memory.served.items() if at in memory.ids or at not in table}
@@ -75,13 +74,13 @@ def find_conflict(event: ScriptEvent, *, is_stopped: bool) -> Condition | None:
     if is_stopped or conflict is None:
         with (
             suppress(ClientError, StoreError),
-            Connection(configured.daemon_socket(event), timeout_s=_DAEMON_TIMEOUT_S) as connection,
+            node.connect(timeout_s=_DAEMON_TIMEOUT_S) as connection,
         ):
             memory, conflict = _renew_claim(connection, memory)
 
     if conflict is None:
         memory = replace(memory, served=memory.ids if is_stopped else served | memory.ids)
-    _MEMORY.try_write(event, memory)
+    _MEMORY.try_write(node, memory)
     return conflict
 
 
@@ -90,27 +89,27 @@ def release(connection: Connection) -> None:
     _CLAIMS.withdraw(connection)
 
 
-def is_observed(event: ScriptEvent) -> bool:
+def is_observed(node: Node) -> bool:
     """False if a file system did not answer the last `find_conflict`."""
-    memory = _MEMORY.read(event)
+    memory = _MEMORY.read(node)
     return memory is not None and memory.observed is not None
 
 
 # -- this node's ids ---------------------------------------------------------------------------
 
 
-def _observe(event: ScriptEvent, memory: _Memory) -> _Memory:
+def _observe(node: Node, memory: _Memory) -> _Memory:
     """Bring the ids up to date. If a file system hangs, its last value stays."""
-    text = configuration_cache.text(event)
+    text = configuration_cache.text(node)
     if not text:
         return memory
     inputs = zlib.crc32(ascii(mounts.read_mounts()).encode(), zlib.crc32(text.encode()))
-    if event.name == "monitor" and inputs == memory.observed:
+    if node.is_health_check and inputs == memory.observed:
         return memory
 
     used = file_ids.in_use(SambaConfiguration.parse(text))
     asked = {mount.mount_point: mount for mount, algorithm in used if algorithm == "fsid"}
-    fsids = _probe_fsids(event, asked)
+    fsids = _probe_fsids(node, asked)
     ids: FileIds = {}
     for mount, algorithm in used:
         at = mount.mount_point
@@ -122,13 +121,13 @@ def _observe(event: ScriptEvent, memory: _Memory) -> _Memory:
     return replace(memory, ids=ids, observed=inputs if is_complete else None)
 
 
-def _probe_fsids(event: ScriptEvent, asked: dict[str, mounts.Mount]) -> dict[str, str]:
+def _probe_fsids(node: Node, asked: dict[str, mounts.Mount]) -> dict[str, str]:
     """By mount point, the `fsid` of the file systems that answer in time."""
     try:
         answers = directories.probe_in_child(
             list(asked),
             lambda at: file_ids.compute(asked[at], "fsid"),
-            state=event.state_dir("samba"),
+            state=node.state_dir("samba"),
             timeout_s=_PROBE_TIMEOUT_S,
         )
     except (TimeoutError, CheckError):
@@ -191,5 +190,7 @@ def _ask_to_release(connection: Connection, rivals: list[int], nodes: Sequence[N
     if flags[connection.pnn] & NodeFlag.PERMANENTLY_DISABLED:
         return False
     arguments = {"is_needed": all(flags[pnn] for pnn in rivals)}
-    answers, _ = node_actions.ask_nodes(connection, rivals, RELEASE_ACTION, arguments, _RELEASE_TIMEOUT_S)
+    answers, _ = node_actions.ask_nodes(
+        connection, rivals, RELEASE_FILE_IDS.name, arguments, _RELEASE_TIMEOUT_S
+    )
     return any(answers.values())

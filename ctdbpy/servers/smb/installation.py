@@ -10,7 +10,7 @@ from typing import Final
 
 from ctdbpy.errors import CheckError, ServiceError
 from ctdbpy.runtime import commands
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
 from ctdbpy.runtime.state import StateFile
 
 _TIMEOUT_S: Final = 20
@@ -33,17 +33,17 @@ def build_option(name: str) -> str:
     return found[1] if found else ""
 
 
-def recall(event: ScriptEvent) -> None:
+def recall(node: Node) -> None:
     """Learn these paths from an earlier process of this node. To start smbd for them delays each command."""
     smbd = shutil.which("smbd")
     if smbd is None:
         return
     installed_ns = Path(smbd).stat().st_ctime_ns
-    stored = _STORED.read(event)
+    stored = _STORED.read(node)
     if stored is not None and stored[0] == installed_ns:
         _builds[smbd] = stored[1]
     else:
-        _STORED.try_write(event, (installed_ns, _describe_build(smbd)))
+        _STORED.try_write(node, (installed_ns, _describe_build(smbd)))
 
 
 def version() -> tuple[int, ...]:
@@ -52,7 +52,7 @@ def version() -> tuple[int, ...]:
     return tuple(map(int, found.groups())) if found else ()
 
 
-def recall_version(event: ScriptEvent) -> tuple[int, ...]:
+def recall_version(node: Node) -> tuple[int, ...]:
     """Like `version`, for health checks: it starts smbd only once after each installation.
 
     Raises CheckError.
@@ -61,13 +61,13 @@ def recall_version(event: ScriptEvent) -> tuple[int, ...]:
     if smbd is None:
         return ()
     installed_ns = Path(smbd).stat().st_ctime_ns
-    stored = _VERSION.read(event)
+    stored = _VERSION.read(node)
     if stored is None or stored[0] != installed_ns:
         try:
             stored = (installed_ns, list(version()))
         except ServiceError as error:
             raise CheckError(str(error)) from None
-        _VERSION.try_write(event, stored)
+        _VERSION.try_write(node, stored)
     return tuple(stored[1])
 
 

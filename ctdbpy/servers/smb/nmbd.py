@@ -9,7 +9,8 @@ from typing import Final
 
 from ctdbpy.conditions import codes
 from ctdbpy.runtime import checks, commands, service_control
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.event import Event
+from ctdbpy.runtime.node import Node
 from ctdbpy.runtime.service_control import Daemon
 
 NMBD: Final = Daemon(("nmbd", "nmb"), ("nmbd", "-D"), "nmbd", Path("/run/samba/nmbd.pid"))
@@ -17,20 +18,20 @@ NMBD: Final = Daemon(("nmbd", "nmb"), ("nmbd", "-D"), "nmbd", Path("/run/samba/n
 _PING_TIMEOUT_S: Final = 3600
 
 
-def run(event: ScriptEvent) -> None:
+def run(node: Node, event: Event) -> None:
     """Handle an event. Raises ServiceError on failure."""
-    name = event.option("CTDB_SERVICE_NMB")
+    name = node.option("CTDB_SERVICE_NMB")
     nmbd = replace(NMBD, units=(name,)) if name else NMBD
     match event.name:
         case "startup":
-            service_control.restart(event, nmbd)
+            service_control.restart(node, nmbd)
         case "shutdown":
-            service_control.stop(event, nmbd)
+            service_control.stop(node, nmbd)
         case "reload":
-            service_control.reload(event, nmbd)
+            service_control.reload(node, nmbd)
         case "monitor":
             with checks.report_long_wait(
-                event,
+                node,
                 lambda: codes.SCRIPT_WAITS(what="nmbd's answer"),
                 lambda: service_control.check_not_stopped(nmbd),
             ):

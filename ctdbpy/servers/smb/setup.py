@@ -11,14 +11,12 @@ import shutil
 import tempfile
 from collections.abc import Iterator
 from contextlib import ExitStack, suppress
-from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
 from ctdbpy.errors import CheckError, ServiceError
 from ctdbpy.runtime import checks
-from ctdbpy.runtime.actions import action
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
 from ctdbpy.servers.facts.samba import SambaState
 from ctdbpy.servers.smb import (
     accounts,
@@ -38,12 +36,11 @@ from ctdbpy.servers.smb.smb_conf import FILEID, SambaConfiguration
 SCRIPT: Final = "50.samba"
 
 
-@action("samba.inspect", script=SCRIPT, needs_trust=False)
-def inspect(event: ScriptEvent) -> SambaState:
+def inspect(node: Node) -> SambaState:
     """Describe this node's Samba. Changes nothing."""
-    if configuration_cache.exists(event):
-        installation.recall(event)
-    configuration, text = current_configuration(event), main_file().read_bytes()
+    if configuration_cache.exists(node):
+        installation.recall(node)
+    configuration, text = current_configuration(node), main_file().read_bytes()
     options = configuration.sections["global"]
     is_clustered = configuration.value("global", "clustering") == "yes"
     modules = [each.stem for each in Path(build_option("MODULESDIR"), "vfs").glob("*.so")]
@@ -59,8 +56,8 @@ def inspect(event: ScriptEvent) -> SambaState:
         obstacle="" if is_clustered else "; ".join(_find_obstacles(configuration)),
         has_fileid_module=FILEID in modules,
         is_member=is_in_domain(configuration),
-        is_enabled=event.is_enabled(SCRIPT),
-        is_running=smbd.is_running(event),
+        is_enabled=node.is_enabled(SCRIPT),
+        is_running=smbd.is_running(node),
         netbios_name=options["netbios name"],
         default_group=domain_users if is_in_domain(configuration) else "users",
         sections=list(configuration.sections),
@@ -69,23 +66,23 @@ def inspect(event: ScriptEvent) -> SambaState:
     )
 
 
-@action("samba.configure", script=SCRIPT)
-def configure(_event: ScriptEvent, *, netbios_name: str, registry_globals: bool) -> bool:
+def configure(_node: Node, *, netbios_name: str, registry_globals: bool) -> bool:
     """`configure_node` for the commands of older releases."""
     return configure_node(netbios_name=netbios_name, registry_globals=registry_globals)
 
 
-@action("samba.revert", script=SCRIPT)
-def revert(_event: ScriptEvent) -> bool:
+def revert(_node: Node) -> bool:
     """`revert_node` for the commands of older releases."""
     return revert_node()
 
 
-@action("samba.restart", script=SCRIPT)
-def restart(event: ScriptEvent, *, start: bool) -> None:
+def restart(node: Node, *, start: bool) -> None:
     """Restart smbd, or only stop it. A reload cannot turn clustering on or off."""
-    with checks.locked(event.state_dir("monitor") / "samba"):
-        smbd.run(replace(event, name="startup" if start else "shutdown"))
+    with checks.locked(node.state_dir("monitor") / "samba"):
+        if start:
+            smbd.restart(node)
+        else:
+            smbd.stop(node)
 
 
 def configure_node(
@@ -172,12 +169,12 @@ def read_configuration(file: str = "") -> SambaConfiguration:
     return testparm.read_for_command(file)
 
 
-def current_configuration(event: ScriptEvent) -> SambaConfiguration:
+def current_configuration(node: Node) -> SambaConfiguration:
     """Like `read_configuration`, but the node actions of one command share one run of testparm."""
     # A host that is no node, or that has no Samba, gets no cache.
-    if configuration_cache.exists(event):
+    if configuration_cache.exists(node):
         with suppress(CheckError, OSError):
-            return configuration_cache.current(event)
+            return configuration_cache.current(node)
     return read_configuration()
 
 

@@ -21,8 +21,8 @@ from typing import Final
 from ctdbpy.config.schema import mounts
 from ctdbpy.errors import ServiceError
 from ctdbpy.host.files.atomic import replace_file
-from ctdbpy.runtime import commands, configured, service_control
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime import commands, service_control
+from ctdbpy.runtime.node import Node
 from ctdbpy.runtime.service_control import Daemon
 from ctdbpy.servers.smb import conf_files, configuration_cache
 from ctdbpy.servers.smb.smb_conf import SambaConfiguration
@@ -44,7 +44,7 @@ _MESSAGES_MAX: Final = 5
 class ShareGate:
     """The `Gate` of smbd."""
 
-    event: ScriptEvent
+    node: Node
     smbd: Daemon
     configuration: Callable[[], SambaConfiguration]
 
@@ -82,14 +82,14 @@ class ShareGate:
             self._send("close-share", name)
 
     def open(self, directories: Set[str], *, closed: Set[str]) -> None:
-        if closed and _directory(self.event).exists():
+        if closed and _directory(self.node).exists():
             self._refuse(closed)
         else:
-            clear(self.event)
+            clear(self.node)
         self._send("reload-config")
 
     def files(self) -> list[str]:
-        return [configuration_cache.main_file(self.event)]
+        return [configuration_cache.main_file(self.node)]
 
     def _sections(self, directories: Set[str]) -> dict[str, str]:
         """By name, the directory of each share that has one of these."""
@@ -121,7 +121,7 @@ class ShareGate:
         """Have new connections to these shares refused, and to no others. Returns whether that is new."""
         configuration = self.configuration()
         _require_one_file(configuration)
-        main, directory = _main_file(self.event), _directory(self.event)
+        main, directory = _main_file(self.node), _directory(self.node)
 
         text = _format(configuration, self.names(directories)).encode()
         file = directory / "shares.conf"
@@ -137,7 +137,7 @@ class ShareGate:
 
     def _send(self, *message: str) -> None:
         # An smbd that is left from the last daemon gets no messages. `startup` replaces it.
-        if self.event.name != "startup" and service_control.processes(self.smbd):
+        if not self.node.is_starting and service_control.processes(self.smbd):
             commands.run(["smbcontrol", "--", "smbd", *message], timeout_s=_TIMEOUT_S)
 
 
@@ -146,11 +146,11 @@ def is_in_use(configuration: SambaConfiguration) -> bool:
     return Path(configuration.text("global", "include")).parent.name == _DIRECTORY
 
 
-def clear(event: ScriptEvent) -> None:
+def clear(node: Node) -> None:
     """Remove all that closing has written. Without its file, a line that stays in smb.conf has no effect."""
     with suppress(ServiceError, OSError):
-        shutil.rmtree(_directory(event), ignore_errors=True)
-        conf_files.remove_closing(_main_file(event))
+        shutil.rmtree(_directory(node), ignore_errors=True)
+        conf_files.remove_closing(_main_file(node))
 
 
 def _format(configuration: SambaConfiguration, names: list[str]) -> str:
@@ -176,13 +176,13 @@ def _format(configuration: SambaConfiguration, names: list[str]) -> str:
     return "\n".join([*lines, "[global]\n"])
 
 
-def _directory(event: ScriptEvent) -> Path:
-    return configured.daemon_socket(event).with_name(_DIRECTORY)
+def _directory(node: Node) -> Path:
+    return node.daemon_socket.with_name(_DIRECTORY)
 
 
-def _main_file(event: ScriptEvent) -> Path:
+def _main_file(node: Node) -> Path:
     """Raises ServiceError if other nodes may read smb.conf, too."""
-    path = configuration_cache.main_file(event)
+    path = configuration_cache.main_file(node)
     _require_own_disk(path)
     return Path(path).resolve()
 

@@ -10,11 +10,10 @@ from typing import NotRequired, TypedDict
 from ctdbpy.config.schema.storage import CEPHFS
 from ctdbpy.errors import ServiceError
 from ctdbpy.runtime import addresses
-from ctdbpy.runtime.actions import action
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
 from ctdbpy.servers.smb import configuration_cache, direct_shares, smbd
 from ctdbpy.servers.smb.domain_state import member_name
-from ctdbpy.servers.smb.setup import SCRIPT, current_configuration
+from ctdbpy.servers.smb.setup import current_configuration
 from ctdbpy.servers.smb.smb_conf import (
     DURABLE_SHARE,
     MANAGED,
@@ -60,16 +59,15 @@ class ShareEntry(TypedDict):
     server: NotRequired[str]
 
 
-@action("shares.list", script=SCRIPT, needs_trust=False)
-def list_(event: ScriptEvent, *, cached: bool = False) -> list[ShareEntry]:
+def list_(node: Node, *, cached: bool = False) -> list[ShareEntry]:
     """The file shares of this node, from smb.conf and the registry. cached: as of the last check."""
     if not shutil.which("smbd"):
         return []
-    known = configuration_cache.load(event) if cached else None
-    configuration = known or current_configuration(event)
-    problem = "" if smbd.is_running(event) else "smbd does not run"
-    findings = direct_shares.last_findings(event)
-    server = server_name(event)
+    known = configuration_cache.load(node) if cached else None
+    configuration = known or current_configuration(node)
+    problem = "" if smbd.is_running(node) else "smbd does not run"
+    findings = direct_shares.last_findings(node)
+    server = server_name(node)
     return [
         {**_describe(configuration, name, problem, findings.get(name)), "server": server}
         for name in configuration.sections
@@ -77,20 +75,19 @@ def list_(event: ScriptEvent, *, cached: bool = False) -> list[ShareEntry]:
     ]
 
 
-def server_name(event: ScriptEvent) -> str:
+def server_name(node: Node) -> str:
     """The name or address by which clients know the cluster."""
-    return member_name(event) or next(
-        (e for e in addresses.public(event) if ":" not in e), socket.gethostname()
+    return member_name(node) or next(
+        (e for e in addresses.public(node) if ":" not in e), socket.gethostname()
     )
 
 
-@action("shares.reload", script=SCRIPT, needs_trust=False)
-def reload(event: ScriptEvent, *, removed: str = "") -> None:
+def reload(node: Node, *, removed: str = "") -> None:
     """For the commands of older releases, which change the registry themselves."""
-    sections = configuration_cache.read_now(event).sections
+    sections = configuration_cache.read_now(node).sections
     if removed.lower() in map(str.lower, sections) or "*" in removed:
         raise ServiceError(f"cannot close {removed!r}: it is not a share that was removed")
-    smbd.reload_shares(event, removed=[removed] if removed else [])
+    smbd.reload_shares(node, removed=[removed] if removed else [])
 
 
 def _describe(

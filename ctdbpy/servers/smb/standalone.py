@@ -20,7 +20,7 @@ from ctdbpy.client.presence import local_path
 from ctdbpy.client.transactions import Transaction
 from ctdbpy.errors import ServiceError
 from ctdbpy.host.files.atomic import rename_durably
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
 from ctdbpy.runtime.state import Lifetime, StateFile
 from ctdbpy.servers.smb.smb_conf import SambaConfiguration
 from ctdbpy.store.tdb import Tdb
@@ -68,16 +68,16 @@ def expected_databases(configuration: SambaConfiguration) -> list[str]:
     return names
 
 
-def import_databases(event: ScriptEvent, connection: Connection, configuration: SambaConfiguration) -> None:
+def import_databases(node: Node, connection: Connection, configuration: SambaConfiguration) -> None:
     """Replace the cluster's records by the host's. Samba's daemons have to be stopped."""
-    if not was_imported(event):
+    if not was_imported(node):
         for what, (name, start) in _STATE.items():
             if any(key.startswith(start) for key in fetch_database(connection, name)):
                 raise ServiceError(
                     f"cannot take over this host's Samba: the cluster has its own {what}; to use "
                     "only the cluster's, set 'clustering = yes' in smb.conf"
                 )
-        mark_imported(event)
+        mark_imported(node)
     for name, file in _files(configuration).items():
         is_unused = name == REGISTRY and configuration.value("global", "registry shares") != "yes"
         if not is_unused and (records := _read(file)):
@@ -86,17 +86,17 @@ def import_databases(event: ScriptEvent, connection: Connection, configuration: 
                     transaction.store(key, records.get(key, b""))
 
 
-def was_imported(event: ScriptEvent) -> bool:
+def was_imported(node: Node) -> bool:
     """Whether the cluster's databases and this host's are of one Samba."""
-    return _IMPORTED.exists(event)
+    return _IMPORTED.exists(node)
 
 
-def mark_imported(event: ScriptEvent) -> None:
+def mark_imported(node: Node) -> None:
     """See `was_imported`."""
-    _IMPORTED.write(event, True)
+    _IMPORTED.write(node, True)
 
 
-def export_databases(event: ScriptEvent, read: DatabaseReader, configuration: SambaConfiguration) -> None:
+def export_databases(node: Node, read: DatabaseReader, configuration: SambaConfiguration) -> None:
     """Replace the host's files by the cluster's records: passwords may have changed. Raises OSError, too."""
     for name, file in _files(configuration).items():
         if not (records := read(name)):
@@ -104,7 +104,7 @@ def export_databases(event: ScriptEvent, read: DatabaseReader, configuration: Sa
         if file.exists():
             _keep_copy(file)
         _write(file, records)
-    mark_imported(event)
+    mark_imported(node)
 
 
 def mirror_passwords(connection: Connection, configuration: SambaConfiguration) -> None:

@@ -24,13 +24,13 @@ from ctdbpy.conditions.condition import Condition
 from ctdbpy.config.schema import mounts
 from ctdbpy.errors import CheckError, ClientError, ServiceError, StoreError
 from ctdbpy.policy import actions, comparison
-from ctdbpy.runtime import addresses, configured, node_actions, supervisor
-from ctdbpy.runtime.actions import action
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime import addresses, node_actions, supervisor
+from ctdbpy.runtime.node import Node
 from ctdbpy.runtime.script_database import Topic
 from ctdbpy.runtime.state import Lifetime, Marker, StateFile
 from ctdbpy.servers.facts.published import NodeFacts
 from ctdbpy.servers.storage import mount_watcher, space
+from ctdbpy.servers.storage.subject import LIST_FAILED_DIRECTORIES, MEASURE_SPACE
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.profiles import Profile
 from ctdbpy.wire.structures import NodeEntry
@@ -83,60 +83,60 @@ _HAS_PUBLISHED: Final = Marker("not-served.published", Lifetime.LASTING)
 
 
 def check(
-    event: ScriptEvent,
+    node: Node,
     service: str,
     paths: Collection[str],
     unmounted: Mapping[str, Condition],
     faults: Mapping[str, Fault],
 ) -> None:
     """Save what a health check has found. Raises ServiceError if this node's addresses should leave."""
-    is_first = not _PATHS.of(service).exists(event)
-    _PATHS.of(service).try_write(event, set(paths))
-    _FAULTS.of(service).try_write(event, dict(faults))
-    all_faults = {**faults, **_save_unmounted(event, service, unmounted)}
+    is_first = not _PATHS.of(service).exists(node)
+    _PATHS.of(service).try_write(node, set(paths))
+    _FAULTS.of(service).try_write(node, dict(faults))
+    all_faults = {**faults, **_save_unmounted(node, service, unmounted)}
 
     # A node that starts has no clients whom the delay would spare, and must not attract any.
-    is_starting = is_first and bool(all_faults) and not _has_addresses(event)
-    standing, gained = _compare(event, service, all_faults, is_starting=is_starting)
+    is_starting = is_first and bool(all_faults) and not _has_addresses(node)
+    standing, gained = _compare(node, service, all_faults, is_starting=is_starting)
     if standing.is_due:
-        event.warnings.append(f"node {standing.better[0]} serves all that this node does, and more")
+        node.warnings.append(f"node {standing.better[0]} serves all that this node does, and more")
         raise ServiceError(all_faults[min(gained or all_faults)].reason)
 
 
 def on_mounts_changed(
-    event: ScriptEvent, service: str, unmounted: Mapping[str, Condition], mount_points: Collection[str]
+    node: Node, service: str, unmounted: Mapping[str, Condition], mount_points: Collection[str]
 ) -> None:
     """For the watcher: compare again, and ask for a health check if its result would change.
 
     mount_points: those that the service uses. Raises ClientError.
     """
-    faults = {**(_FAULTS.of(service).read(event) or {}), **_save_unmounted(event, service, unmounted)}
+    faults = {**(_FAULTS.of(service).read(node) or {}), **_save_unmounted(node, service, unmounted)}
     table = mounts.read_mounts()
     troubles = sorted(unmounted)
     troubles += [f"{at} is read-only" for at in mount_points if at in table and table[at].is_read_only]
-    if troubles != (_ANNOUNCED.of(service).read(event) or []):
+    if troubles != (_ANNOUNCED.of(service).read(node) or []):
         if troubles:
-            _ANNOUNCED.of(service).write(event, troubles)
+            _ANNOUNCED.of(service).write(node, troubles)
         else:
-            _ANNOUNCED.of(service).delete(event)
-        supervisor.request_check(event)
+            _ANNOUNCED.of(service).delete(node)
+        supervisor.request_check(node)
 
-    was_due = _read_standing(event, service).is_due
-    standing, _ = _compare(event, service, faults)
+    was_due = _read_standing(node, service).is_due
+    standing, _ = _compare(node, service, faults)
     if standing.is_due != was_due:
-        supervisor.request_check(event)
+        supervisor.request_check(node)
 
 
-def raise_if_due(event: ScriptEvent, service: str) -> None:
+def raise_if_due(node: Node, service: str) -> None:
     """For a check that waits for one share: raise ServiceError if addresses should leave for another."""
-    unmounted = _UNMOUNTED.of(service).read(event)
-    if unmounted and _read_standing(event, service).is_due:
+    unmounted = _UNMOUNTED.of(service).read(node)
+    if unmounted and _read_standing(node, service).is_due:
         raise ServiceError(unmounted[min(unmounted)].reason)
 
 
-def has_better_peer(event: ScriptEvent) -> bool:
+def has_better_peer(node: Node) -> bool:
     """Whether this node's addresses are about to leave, or have left."""
-    return any(_read_standing(event, each).better for each in _enabled_services(event))
+    return any(_read_standing(node, each).better for each in _enabled_services(node))
 
 
 def list_names(names: Collection[str]) -> str:
@@ -147,41 +147,40 @@ def list_names(names: Collection[str]) -> str:
     return text
 
 
-@action("availability.failed", script="00.ctdb", needs_trust=False)
-def list_failed(event: ScriptEvent, *, asked: list[str]) -> list[str]:
+def list_failed(node: Node, *, asked: list[str]) -> list[str]:
     """The probes that this node fails, with those of the asked ones whose paths it does not serve at all."""
-    return sorted(_failed_probes(_read_faults(event)) | (set(asked) - _own_probes(event)))
+    return sorted(_failed_probes(_read_faults(node)) | (set(asked) - _own_probes(node)))
 
 
 # -- this node ---------------------------------------------------------------------------------
 
 
-def _save_unmounted(event: ScriptEvent, service: str, unmounted: Mapping[str, Condition]) -> dict[str, Fault]:
+def _save_unmounted(node: Node, service: str, unmounted: Mapping[str, Condition]) -> dict[str, Fault]:
     faults = {path: Fault(reason) for path, reason in unmounted.items()}
-    _UNMOUNTED.of(service).try_write(event, faults)
+    _UNMOUNTED.of(service).try_write(node, faults)
     return faults
 
 
-def _enabled_services(event: ScriptEvent) -> list[str]:
-    return [service for service, script in mount_watcher.SCRIPTS.items() if event.is_enabled(script)]
+def _enabled_services(node: Node) -> list[str]:
+    return [service for service, script in mount_watcher.SCRIPTS.items() if node.is_enabled(script)]
 
 
-def _read_standing(event: ScriptEvent, service: str) -> _Standing:
-    return _STANDING.of(service).read(event) or _Standing()
+def _read_standing(node: Node, service: str) -> _Standing:
+    return _STANDING.of(service).read(node) or _Standing()
 
 
-def _read_faults(event: ScriptEvent) -> dict[str, dict[str, Fault]]:
+def _read_faults(node: Node) -> dict[str, dict[str, Fault]]:
     found = {}
-    for service in _enabled_services(event):
-        found[service] = (_FAULTS.of(service).read(event) or {}) | (_UNMOUNTED.of(service).read(event) or {})
+    for service in _enabled_services(node):
+        found[service] = (_FAULTS.of(service).read(node) or {}) | (_UNMOUNTED.of(service).read(node) or {})
     return found
 
 
-def _own_probes(event: ScriptEvent) -> set[str]:
+def _own_probes(node: Node) -> set[str]:
     """The names of all probes of this node, each as "SERVICE ACCESS PATH"."""
     probes = set()
-    for service in _enabled_services(event):
-        for path in _PATHS.of(service).read(event) or ():
+    for service in _enabled_services(node):
+        for path in _PATHS.of(service).read(node) or ():
             probes |= {f"{service} {_READ} {path}", f"{service} {_WRITE} {path}"}
     return probes
 
@@ -206,9 +205,9 @@ def _is_local(path: str) -> bool:
     return mount is not None and (mount.is_local or (mount.is_disk and path.startswith("/var/")))
 
 
-def _has_addresses(event: ScriptEvent) -> bool:
+def _has_addresses(node: Node) -> bool:
     with suppress(ServiceError):
-        return bool(addresses.hosted(event))
+        return bool(addresses.hosted(node))
     return True
 
 
@@ -216,38 +215,38 @@ def _has_addresses(event: ScriptEvent) -> bool:
 
 
 def _compare(
-    event: ScriptEvent, service: str, faults: dict[str, Fault], *, is_starting: bool = False
+    node: Node, service: str, faults: dict[str, Fault], *, is_starting: bool = False
 ) -> tuple[_Standing, set[str]]:
     """Ask the peers. Returns the new standing, and the paths of this service that a better peer serves."""
-    last = _read_standing(event, service)
+    last = _read_standing(node, service)
     own_failed: set[str] = set()
     peers: Mapping[int, set[str] | None] = {}
     delay_s = DELAY_S
-    if faults or _HAS_PUBLISHED.exists(event):
-        own_failed = _failed_probes(_read_faults(event) | {service: faults})
+    if faults or _HAS_PUBLISHED.exists(node):
+        own_failed = _failed_probes(_read_faults(node) | {service: faults})
         try:
-            peers, delay_s = _survey(event, service, faults, own_failed)
+            peers, delay_s = _survey(node, service, faults, own_failed)
         except (ClientError, StoreError):
             peers = dict.fromkeys(last.better)
 
-    gains = _find_gains(event, own_failed, _failed_probes({service: faults}), peers)
+    gains = _find_gains(node, own_failed, _failed_probes({service: faults}), peers)
     # A peer that is too busy to answer stays what it was. For a node that starts, it counts as better.
     presumed = list(peers) if is_starting else last.better
     silent = [pnn for pnn in presumed if faults and pnn in peers and peers[pnn] is None]
     better = sorted([*gains, *silent])
     standing = _advance(last, better, 0.0 if is_starting else delay_s, is_proven=is_starting or bool(gains))
     try:
-        _STANDING.of(service).write(event, standing)
+        _STANDING.of(service).write(node, standing)
     except CheckError:
         # With a full disk, the delay would begin again at each check.
         standing = _advance(last, better, 0.0, is_proven=bool(gains))
     if standing.better and not standing.is_due:
-        mount_watcher.repeat_soon(event, service)
+        mount_watcher.repeat_soon(node, service)
     return standing, {_path_of(probe) for each in gains.values() for probe in each}
 
 
 def _find_gains(
-    event: ScriptEvent, own_failed: set[str], wanted: set[str], peers: Mapping[int, set[str] | None]
+    node: Node, own_failed: set[str], wanted: set[str], peers: Mapping[int, set[str] | None]
 ) -> dict[int, set[str]]:
     """For each better peer, the wanted probes that it passes.
 
@@ -255,7 +254,7 @@ def _find_gains(
     """
     if not peers:
         return {}
-    own = {probe: probe not in own_failed for probe in _own_probes(event) | own_failed}
+    own = {probe: probe not in own_failed for probe in _own_probes(node) | own_failed}
     gains = {}
     for pnn, failed in peers.items():
         if failed is None or wanted <= failed:
@@ -279,26 +278,26 @@ def _advance(last: _Standing, better: list[int], delay_s: float, *, is_proven: b
 
 
 def _survey(
-    event: ScriptEvent, service: str, faults: dict[str, Fault], own_failed: set[str]
+    node: Node, service: str, faults: dict[str, Fault], own_failed: set[str]
 ) -> tuple[Mapping[int, set[str] | None], float]:
     """The probes that each peer fails, or None if it does not answer; and the delay for that."""
-    with Connection(configured.daemon_socket(event), timeout_s=_TIMEOUT_S) as connection:
+    with node.connect(timeout_s=_TIMEOUT_S) as connection:
         nodes = Cluster(connection).nodes()
         healthy = [each.pnn for each in nodes if not each.flags and each.pnn != connection.pnn]
         profiles = profiles_of(connection)
         published = [pnn for pnn in healthy if pnn not in profiles]
         # A node that serves nothing must not take the addresses of one that is unhealthy for another reason.
-        serves_nothing = all(_is_local(_path_of(each)) for each in _own_probes(event) - own_failed)
+        serves_nothing = all(_is_local(_path_of(each)) for each in _own_probes(node) - own_failed)
         ignored = NodeFlag.UNHEALTHY if serves_nothing else NodeFlag(0)
         rivals = [each.pnn for each in nodes if not each.flags & ~ignored and each.pnn != connection.pnn]
         rivals += _sharing_our_faults(nodes, profiles, connection.pnn, service, besides=rivals)
         peers = _ask(
             connection, [pnn for pnn in rivals if pnn in profiles], _failed_probes({service: faults})
         )
-        if profiles and not published and not _HAS_PUBLISHED.exists(event):
+        if profiles and not published and not _HAS_PUBLISHED.exists(node):
             return peers, DELAY_S
 
-        by_pnn = _publish(event, connection, own_failed)
+        by_pnn = _publish(node, connection, own_failed)
         # A peer with other scripts publishes nothing, and may have the same snapshot.
         doubtful = _failed_probes({service: {path: e for path, e in faults.items() if e.may_be_intended}})
         for pnn in published:
@@ -331,9 +330,9 @@ def _ask(connection: Connection, pnns: list[int], probes: set[str]) -> dict[int,
         is_file = probe.startswith("iscsi ")
         directories[probe] = os.path.dirname(_path_of(probe)) if is_file else _path_of(probe)
     paths = sorted(set(directories.values()))[:_MEASURED_MAX]
-    measured, _ = node_actions.ask_nodes(connection, pnns, space.measure.name, {"paths": paths}, _TIMEOUT_S)
+    measured, _ = node_actions.ask_nodes(connection, pnns, MEASURE_SPACE.name, {"paths": paths}, _TIMEOUT_S)
     listed, _ = node_actions.ask_nodes(
-        connection, pnns, list_failed.name, {"asked": sorted(probes)}, _TIMEOUT_S
+        connection, pnns, LIST_FAILED_DIRECTORIES.name, {"asked": sorted(probes)}, _TIMEOUT_S
     )
 
     peers: dict[int, set[str] | None] = dict.fromkeys(pnns)
@@ -355,13 +354,13 @@ def _passes(probe: str, measured: space.Space | None, *, has_listed: bool) -> bo
     return probe.split()[1] == _READ or not measured["is_read_only"]
 
 
-def _publish(event: ScriptEvent, connection: Connection, failed: set[str]) -> dict[int, frozenset[str]]:
+def _publish(node: Node, connection: Connection, failed: set[str]) -> dict[int, frozenset[str]]:
     """Store the probes that this node fails, and return those of all nodes."""
     if not failed:
         _TOPIC.withdraw(connection)
-        _HAS_PUBLISHED.delete(event)
+        _HAS_PUBLISHED.delete(node)
         return {}
-    _HAS_PUBLISHED.set(event)
+    _HAS_PUBLISHED.set(node)
     own = _Published(connection.pnn, frozenset(failed))
     items = _TOPIC.read(connection)
     if own not in items:

@@ -16,8 +16,7 @@ from xml.etree.ElementTree import Element
 
 from ctdbpy.errors import ServiceError
 from ctdbpy.runtime import commands, service_control
-from ctdbpy.runtime.actions import action
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
 
 TIMEOUT_S: Final = 20.0
 _HOST_INFO: Final = Path("/var/lib/glusterd/glusterd.info")
@@ -48,8 +47,7 @@ class Report(TypedDict):
     error: str
 
 
-@action("bricks.inspect", script="00.ctdb", needs_trust=False)
-def inspect(_event: ScriptEvent) -> Report:
+def inspect(_node: Node) -> Report:
     """The subvolumes of all started volumes that have a brick here."""
     report, until_s = Report(subvolumes=[], error=""), time.monotonic() + TIMEOUT_S
     if not service_control.processes(_BRICK_SERVER):

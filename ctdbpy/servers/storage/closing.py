@@ -17,8 +17,8 @@ from typing import Final
 
 from ctdbpy.config.schema import mounts
 from ctdbpy.errors import ServiceError
-from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.runtime.log import NOTICE
+from ctdbpy.runtime.node import Node
 from ctdbpy.runtime.state import StateFile
 from ctdbpy.servers.storage import availability, expected_mounts, mount_watcher
 from ctdbpy.servers.storage.expected_mounts import Unmounted
@@ -55,12 +55,10 @@ class _Memory:
 _MEMORY: Final = StateFile("shares/{}/closed", _Memory)
 
 
-def close_unmounted(
-    event: ScriptEvent, server: FileServer, unmounted: Unmounted, *, is_running: bool
-) -> None:
+def close_unmounted(node: Node, server: FileServer, unmounted: Unmounted, *, is_running: bool) -> None:
     """Close these shares, or spare them. Raises ServiceError if clients can still reach the local disk."""
     file = _MEMORY.of(server.service)
-    memory = file.read(event) or _Memory()
+    memory = file.read(node) or _Memory()
     for directory, reason in unmounted.items():
         at = reason.fact("mount_point")
         lost = memory.lost.setdefault(directory, _Lost(at, memory.devices.get(at, ""), time.monotonic()))
@@ -69,28 +67,28 @@ def close_unmounted(
 
     loaded = {each for each in unmounted if memory.lost[each].device and not memory.lost[each].is_closed}
     exposed = server.gate.find_exposed(unmounted.keys(), loaded)
-    spared_s = _SPARED_FOR_MOVE_S if availability.has_better_peer(event) else _SPARED_S
+    spared_s = _SPARED_FOR_MOVE_S if availability.has_better_peer(node) else _SPARED_S
     for directory in unmounted:
         lost = memory.lost[directory]
         if directory in loaded and directory not in exposed and time.monotonic() < lost.since_s + spared_s:
-            mount_watcher.repeat_soon(event, server.service)
+            mount_watcher.repeat_soon(node, server.service)
         else:
             memory.lost[directory] = replace(lost, is_closed=True)
 
     try:
-        _close(event, server, memory, unmounted)
+        _close(node, server, memory, unmounted)
     except (ServiceError, OSError) as error:
         if exposed:
             raise ServiceError(str(error)) from None
         # A program may yet create the share's directory on the local disk.
-        mount_watcher.repeat_soon(event, server.service)
+        mount_watcher.repeat_soon(node, server.service)
 
 
-def open_mounted(event: ScriptEvent, server: FileServer, unmounted: Unmounted) -> None:
+def open_mounted(node: Node, server: FileServer, unmounted: Unmounted) -> None:
     """Open all other shares. Raises ServiceError and OSError; the next call then retries."""
     file = _MEMORY.of(server.service)
-    memory = file.read(event) or _Memory()
-    devices = _read_devices(event, server)
+    memory = file.read(node) or _Memory()
+    devices = _read_devices(node, server)
     back = memory.lost.keys() - unmounted.keys()
     if back:
         outdated = set()
@@ -102,24 +100,24 @@ def open_mounted(event: ScriptEvent, server: FileServer, unmounted: Unmounted) -
                 memory.lost[directory] = _Lost(lost.mount_point, device, lost.since_s)
         server.gate.disconnect(outdated)
         # If one share fails to open, the retries must not disconnect the others again.
-        file.try_write(event, memory)
+        file.try_write(node, memory)
         server.gate.open(back, closed=_closed(memory))
         for directory in back:
             del memory.lost[directory]
         log.log(NOTICE, "%s no longer keeps %s closed", server.name, availability.list_names(back))
     if not memory.lost:
-        mount_watcher.watch_files(event, server.service, ())
-    file.try_write(event, _Memory(memory.lost, devices))
+        mount_watcher.watch_files(node, server.service, ())
+    file.try_write(node, _Memory(memory.lost, devices))
 
 
-def has_closed(event: ScriptEvent, service: str) -> bool:
+def has_closed(node: Node, service: str) -> bool:
     """Whether a share of this service is closed."""
-    return bool(_closed(_MEMORY.of(service).read(event) or _Memory()))
+    return bool(_closed(_MEMORY.of(service).read(node) or _Memory()))
 
 
-def _close(event: ScriptEvent, server: FileServer, memory: _Memory, unmounted: Unmounted) -> None:
+def _close(node: Node, server: FileServer, memory: _Memory, unmounted: Unmounted) -> None:
     file = _MEMORY.of(server.service)
-    file.write(event, memory)
+    file.write(node, memory)
     closed = _closed(memory)
     if not closed:
         return
@@ -127,8 +125,8 @@ def _close(event: ScriptEvent, server: FileServer, memory: _Memory, unmounted: U
     server.gate.close(closed, new=new)
     for directory in new:
         memory.lost[directory] = replace(memory.lost[directory], is_complete=True)
-    file.try_write(event, memory)
-    mount_watcher.watch_files(event, server.service, server.gate.files())
+    file.try_write(node, memory)
+    mount_watcher.watch_files(node, server.service, server.gate.files())
     for directory in sorted(new & unmounted.keys())[:1]:
         log.warning("%s has closed %s: %s", server.name, availability.list_names(new), unmounted[directory])
 
@@ -137,7 +135,7 @@ def _closed(memory: _Memory) -> Set[str]:
     return {directory for directory, lost in memory.lost.items() if lost.is_closed}
 
 
-def _read_devices(event: ScriptEvent, server: FileServer) -> dict[str, str]:
+def _read_devices(node: Node, server: FileServer) -> dict[str, str]:
     table = mounts.read_mounts()
-    known = expected_mounts.remembered(event, server)
+    known = expected_mounts.remembered(node, server)
     return {at: f"{table[at].device} {table[at].root}" for at in known if at in table}

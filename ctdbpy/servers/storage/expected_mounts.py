@@ -16,7 +16,7 @@ from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Condition
 from ctdbpy.config.schema import mounts
 from ctdbpy.errors import CheckError, ServiceError
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
 from ctdbpy.runtime.state import Lifetime, Marker, StateFile
 from ctdbpy.servers.facts.locations import is_within
 from ctdbpy.servers.storage.file_server import FileServer
@@ -33,9 +33,9 @@ OF_LUNS: Final = StateFile("lun-mounts", MountPoints, Lifetime.LASTING)
 SKIPPED: Final = Marker("shares/{}/skipped")
 
 
-def remembered(event: ScriptEvent, file_server: FileServer) -> MountPoints:
+def remembered(node: Node, file_server: FileServer) -> MountPoints:
     """The mounts on which the last check has found shares."""
-    return REMEMBERED.of(file_server.service).read(event) or {}
+    return REMEMBERED.of(file_server.service).read(node) or {}
 
 
 def add_share(found: MountPoints, known: MountPoints, mount: mounts.Mount, paths: Collection[str]) -> None:
@@ -58,22 +58,22 @@ def keep_share(found: MountPoints, known: MountPoints, path: str) -> None:
             found[mount_point] = was_local
 
 
-def find_unmounted(event: ScriptEvent, file_server: FileServer) -> Unmounted:
+def find_unmounted(node: Node, file_server: FileServer) -> Unmounted:
     """The shares of a server that are not on their file systems. Raises as `find_unmounted_paths`."""
     return find_unmounted_paths(
-        event,
+        node,
         REMEMBERED.of(file_server.service),
         file_server.directory_label,
         lambda: [share.directory for share in file_server.shares()],
     )
 
 
-def find_unmounted_luns(event: ScriptEvent, files: Collection[str]) -> Unmounted:
+def find_unmounted_luns(node: Node, files: Collection[str]) -> Unmounted:
     """Those of these backing files that are not on their file systems."""
-    return find_unmounted_paths(event, OF_LUNS, "the LUN", lambda: files)
+    return find_unmounted_paths(node, OF_LUNS, "the LUN", lambda: files)
 
 
-def missing_mount_points(event: ScriptEvent, paths: Collection[str]) -> dict[str, str]:
+def missing_mount_points(node: Node, paths: Collection[str]) -> dict[str, str]:
     """For those of these paths that a server of this node keeps closed, the mount point that they lack.
 
     It is for commands, which know neither a path's server nor that server's options.
@@ -84,22 +84,22 @@ def missing_mount_points(event: ScriptEvent, paths: Collection[str]) -> dict[str
         ("60.nfs", "nfs", REMEMBERED.of("nfs")),
         ("70.iscsi", "iscsi", OF_LUNS),
     ):
-        if event.is_enabled(script) and not SKIPPED.of(service).exists(event):
-            for path, reason in find_unmounted_paths(event, memory, "", lambda: paths).items():
+        if node.is_enabled(script) and not SKIPPED.of(service).exists(node):
+            for path, reason in find_unmounted_paths(node, memory, "", lambda: paths).items():
                 found[path] = reason.fact("mount_point")
     return found
 
 
 def find_unmounted_paths(
-    event: ScriptEvent, memory: StateFile[MountPoints], what: str, read_paths: Callable[[], Collection[str]]
+    node: Node, memory: StateFile[MountPoints], what: str, read_paths: Callable[[], Collection[str]]
 ) -> Unmounted:
     """The paths that are not on their file systems. what: their name in messages.
 
     If the paths are unknown, this raises CheckError, or ServiceError if a mount that had some is gone.
     """
-    known = memory.read(event) or {}
-    last_check = memory.path(event)
-    fstab = Path(event.option("CTDB_SYS_ETCDIR", "/etc"), "fstab")
+    known = memory.read(node) or {}
+    last_check = memory.path(node)
+    fstab = Path(node.option("CTDB_SYS_ETCDIR", "/etc"), "fstab")
     # By mount point, the file that expects it.
     in_fstab = dict.fromkeys(_lost_of_fstab(fstab), fstab)
     lost = dict.fromkeys(_lost_since(known), last_check) | in_fstab

@@ -11,7 +11,7 @@ from typing import Final, Protocol
 
 from ctdbpy.conditions.condition import Condition
 from ctdbpy.errors import CtdbpyError
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
 from ctdbpy.runtime.state import Lifetime, StateFile
 from ctdbpy.servers.facts.locations import Share
 
@@ -62,11 +62,12 @@ class Gate(Protocol):
 class FileServer:
     """A server and its shares.
 
-    service: its name in SERVICES. script: its event script. name, directory_label: for messages.
+    service: the name of its `Service`. script: its event script. name, directory_label: for messages.
     skip_option: disables the checks. shares: reads the configuration, and raises CheckError.
     kill: ends it like a power loss, so that it cleans up nothing that other nodes have taken over.
     find_conflict: why it must not run beside the other nodes with the present mounts.
     direct_storage: the kind and the name of each file system that it reaches without a mount.
+    has_old_options: the mount watcher asks, with options that may have changed since.
     """
 
     service: str
@@ -81,13 +82,14 @@ class FileServer:
     gate: Gate
     find_conflict: Callable[[], Condition | None] = lambda: None
     direct_storage: Callable[[], Collection[tuple[str, str]]] = tuple
+    has_old_options: bool = False
 
-    def state_dir(self, event: ScriptEvent) -> Path:
+    def state_dir(self, node: Node) -> Path:
         """The directory of the checks' locks. It is created if needed."""
-        return event.state_dir(f"shares/{self.service}")
+        return node.state_dir(f"shares/{self.service}")
 
-    def save_served(self, event: ScriptEvent) -> None:
+    def save_served(self, node: Node) -> None:
         """Tell the storage driver what an eviction has to cover, also if the checks fail or are off."""
         with suppress(CtdbpyError):
             served = _Served({share.directory for share in self.shares()}, set(self.direct_storage()))
-            _SERVED.of(self.service).write(event, served)
+            _SERVED.of(self.service).write(node, served)

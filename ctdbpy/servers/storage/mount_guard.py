@@ -12,14 +12,14 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final
 
 from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Condition, condition_of
 from ctdbpy.errors import ServiceError
 from ctdbpy.runtime import checks, supervisor
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
 from ctdbpy.runtime.state import Marker
 from ctdbpy.servers.storage import availability, closing, expected_mounts, mount_watcher
 from ctdbpy.servers.storage.expected_mounts import Unmounted
@@ -43,117 +43,116 @@ class _Obstacle:
     is_fault: bool = True
 
 
-def before_start(event: ScriptEvent, file_server: FileServer) -> bool:
+def before_start(node: Node, file_server: FileServer) -> bool:
     """Close the shares that are not mounted. Returns False if the server has to wait for a first one.
 
     Raises ServiceError, and stops the server, if it must not run.
     """
-    file_server.save_served(event)
-    with _locked(event, file_server):
-        obstacle = _guard_shares(event, file_server, is_running=False)
+    file_server.save_served(node)
+    with _locked(node, file_server):
+        obstacle = _guard_shares(node, file_server, is_running=False)
         if obstacle is None:
-            _clear_stopped(event, file_server)
+            _clear_stopped(node, file_server)
             return True
-        _stop(event, file_server)
+        _stop(node, file_server)
         if obstacle.is_fault:
             raise ServiceError(codes.SERVER_NOT_STARTED(server=file_server.name, because=obstacle.reason))
         return False
 
 
-def start_if_mounted(event: ScriptEvent, file_server: FileServer, start: Callable[[], None]) -> None:
+def start_if_mounted(node: Node, file_server: FileServer, start: Callable[[], None]) -> None:
     """Start a server that has crashed. Raises ServiceError instead if `enforce_mounts` would stop it."""
-    with _locked(event, file_server):
-        obstacle = _guard_shares(event, file_server, is_running=False)
-        if obstacle or is_stopped(event, file_server.service):
+    with _locked(node, file_server):
+        obstacle = _guard_shares(node, file_server, is_running=False)
+        if obstacle or is_stopped(node, file_server.service):
             raise ServiceError(obstacle.reason if obstacle else "its file system is being mounted again")
         start()
 
 
-def enforce_mounts(event: ScriptEvent, file_server: FileServer) -> None:
+def enforce_mounts(node: Node, file_server: FileServer) -> None:
     """Close and open shares as their mounts go and come. It cannot hang in a file system.
 
     Raises ServiceError while the server has to be stopped although it has other shares.
     """
-    with _locked(event, file_server):
-        was_stopped = is_stopped(event, file_server.service)
-        obstacle = _guard_shares(event, file_server, is_running=not was_stopped)
+    with _locked(node, file_server):
+        was_stopped = is_stopped(node, file_server.service)
+        obstacle = _guard_shares(node, file_server, is_running=not was_stopped)
         if obstacle:
-            outcome = _try_stop(event, file_server, obstacle.reason)
+            outcome = _try_stop(node, file_server, obstacle.reason)
             if obstacle.is_fault or outcome.code == codes.SERVER_NOT_STOPPED:
                 raise ServiceError(outcome)
-        elif was_stopped and not _waits_for_daemon(event, file_server):
+        elif was_stopped and not _waits_for_daemon(node, file_server):
             file_server.restart()
-            _clear_stopped(event, file_server)
-            event.warnings.append(f"{file_server.name} is started again")
+            _clear_stopped(node, file_server)
+            node.warnings.append(f"{file_server.name} is started again")
 
 
-def on_storage_lost(event: ScriptEvent, file_server: FileServer) -> None:
+def on_storage_lost(node: Node, file_server: FileServer) -> None:
     """Kill the server. The next `monitor` or `startup` starts it: the daemon runs neither on a dead mount."""
-    with _locked(event, file_server):
-        _STORAGE_LOST.of(file_server.service).set(event)
-        _STOPPED.of(file_server.service).set(event)
+    with _locked(node, file_server):
+        _STORAGE_LOST.of(file_server.service).set(node)
+        _STOPPED.of(file_server.service).set(node)
         file_server.kill()
 
 
 @contextmanager
-def stopped(event: ScriptEvent, file_server: FileServer) -> Iterator[None]:
+def stopped(node: Node, file_server: FileServer) -> Iterator[None]:
     """Stop the server until an `enforce_mounts` after the block. Raises BlockingIOError if one is running."""
-    with _locked(event, file_server, blocking=False):
-        _stop(event, file_server)
+    with _locked(node, file_server, blocking=False):
+        _stop(node, file_server)
         yield
 
 
-def is_stopped(event: ScriptEvent, service: str) -> bool:
+def is_stopped(node: Node, service: str) -> bool:
     """Whether this service's server was stopped for its mounts. Then nothing else may start it."""
-    return _STOPPED.of(service).exists(event)
+    return _STOPPED.of(service).exists(node)
 
 
-def on_mounts_changed(event: ScriptEvent, file_server: FileServer) -> None:
+def on_mounts_changed(node: Node, file_server: FileServer) -> None:
     """Handle the watcher's event. Raises CtdbpyError to have it repeated."""
+    file_server = replace(file_server, has_old_options=True)
     service = file_server.service
-    was_stopped = is_stopped(event, service)
+    was_stopped = is_stopped(node, service)
     try:
-        enforce_mounts(event, file_server)
+        enforce_mounts(node, file_server)
     except ServiceError:
-        if not is_stopped(event, service):
+        if not is_stopped(node, service):
             raise
         return
     finally:
-        if is_stopped(event, service) is not was_stopped:
-            supervisor.request_check(event)
-    mount_points = expected_mounts.remembered(event, file_server)
-    availability.on_mounts_changed(event, service, _find_unmounted(event, file_server), mount_points)
+        if is_stopped(node, service) is not was_stopped:
+            supervisor.request_check(node)
+    mount_points = expected_mounts.remembered(node, file_server)
+    availability.on_mounts_changed(node, service, _find_unmounted(node, file_server), mount_points)
 
 
-def is_skipped(event: ScriptEvent, file_server: FileServer) -> bool:
+def is_skipped(node: Node, file_server: FileServer) -> bool:
     """Whether the checks are turned off. Events save that for the watcher, whose own options may be old."""
     marker = expected_mounts.SKIPPED.of(file_server.service)
-    if event.name == WATCH_EVENT:
-        return marker.exists(event)
-    if event.option_bool(file_server.skip_option, default=False):
-        marker.set(event)
+    if file_server.has_old_options:
+        return marker.exists(node)
+    if node.option_bool(file_server.skip_option, default=False):
+        marker.set(node)
         return True
     with suppress(OSError):  # The node's own disk may be read-only.
-        marker.delete(event)
+        marker.delete(node)
     return False
 
 
-def _locked(
-    event: ScriptEvent, file_server: FileServer, *, blocking: bool = True
-) -> AbstractContextManager[int]:
-    return checks.locked(file_server.state_dir(event) / "mounts.lock", blocking=blocking)
+def _locked(node: Node, file_server: FileServer, *, blocking: bool = True) -> AbstractContextManager[int]:
+    return checks.locked(file_server.state_dir(node) / "mounts.lock", blocking=blocking)
 
 
-def _find_unmounted(event: ScriptEvent, file_server: FileServer) -> Unmounted:
-    if is_skipped(event, file_server):
+def _find_unmounted(node: Node, file_server: FileServer) -> Unmounted:
+    if is_skipped(node, file_server):
         return {}
-    return expected_mounts.find_unmounted(event, file_server)
+    return expected_mounts.find_unmounted(node, file_server)
 
 
-def _guard_shares(event: ScriptEvent, file_server: FileServer, *, is_running: bool) -> _Obstacle | None:
+def _guard_shares(node: Node, file_server: FileServer, *, is_running: bool) -> _Obstacle | None:
     """Close and open single shares. Returns why that is not enough."""
     try:
-        unmounted = _find_unmounted(event, file_server)
+        unmounted = _find_unmounted(node, file_server)
     except ServiceError as error:
         if (reason := condition_of(error)) is None:
             raise
@@ -164,41 +163,41 @@ def _guard_shares(event: ScriptEvent, file_server: FileServer, *, is_running: bo
         if file_server.gate.should_stop(unmounted.keys()):
             return _Obstacle(reason, is_fault=False)
         try:
-            closing.close_unmounted(event, file_server, unmounted, is_running=is_running)
+            closing.close_unmounted(node, file_server, unmounted, is_running=is_running)
         except ServiceError as error:
             return _Obstacle(codes.SHARE_NOT_CLOSED(because=reason, error=error))
 
     # A share that returns with other file ids must not open first.
-    if not is_skipped(event, file_server) and (conflict := file_server.find_conflict()):
+    if not is_skipped(node, file_server) and (conflict := file_server.find_conflict()):
         return _Obstacle(conflict)
     try:
-        closing.open_mounted(event, file_server, unmounted)
+        closing.open_mounted(node, file_server, unmounted)
     except (ServiceError, OSError) as error:
         text = f"cannot have {file_server.name} serve a file system that is mounted again: {error}"
-        event.conditions.append(codes.CHECK_FAILED(error=text))
+        node.conditions.append(codes.CHECK_FAILED(error=text))
     return None
 
 
-def _stop(event: ScriptEvent, file_server: FileServer) -> None:
+def _stop(node: Node, file_server: FileServer) -> None:
     """Stop the server. The marker comes first, so that nothing restarts it meanwhile."""
-    _STOPPED.of(file_server.service).set(event)
+    _STOPPED.of(file_server.service).set(node)
     file_server.stop()
 
 
-def _try_stop(event: ScriptEvent, file_server: FileServer, reason: Condition) -> Condition:
+def _try_stop(node: Node, file_server: FileServer, reason: Condition) -> Condition:
     """Stop the server, and return what the status has to say."""
     try:
-        _stop(event, file_server)
+        _stop(node, file_server)
     except ServiceError as error:
         return codes.SERVER_NOT_STOPPED(server=file_server.name, because=reason, error=error)
     return codes.SERVER_STOPPED(server=file_server.name, because=reason)
 
 
-def _waits_for_daemon(event: ScriptEvent, file_server: FileServer) -> bool:
+def _waits_for_daemon(node: Node, file_server: FileServer) -> bool:
     """Whether only `monitor` may start the server: no other caller can tell a dead mount from a new one."""
-    return event.name != "monitor" and _STORAGE_LOST.of(file_server.service).exists(event)
+    return not node.is_health_check and _STORAGE_LOST.of(file_server.service).exists(node)
 
 
-def _clear_stopped(event: ScriptEvent, file_server: FileServer) -> None:
-    _STOPPED.of(file_server.service).delete(event)
-    _STORAGE_LOST.of(file_server.service).delete(event)
+def _clear_stopped(node: Node, file_server: FileServer) -> None:
+    _STOPPED.of(file_server.service).delete(node)
+    _STORAGE_LOST.of(file_server.service).delete(node)

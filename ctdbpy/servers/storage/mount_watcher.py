@@ -7,7 +7,6 @@ server gets its event in a child process, with its own script's options. So one 
 
 from __future__ import annotations
 
-import importlib
 import logging
 import os
 import select
@@ -19,10 +18,12 @@ from typing import Final, NoReturn
 
 from ctdbpy.config.schema import mounts
 from ctdbpy.errors import CheckError, CtdbpyError
-from ctdbpy.runtime import configured, jobs
-from ctdbpy.runtime.event import SERVICES, ScriptEvent
-from ctdbpy.runtime.jobs import Job
+from ctdbpy.runtime import jobs, options, subjects
+from ctdbpy.runtime.declarations import Service
+from ctdbpy.runtime.event import Event
+from ctdbpy.runtime.node import Node
 from ctdbpy.runtime.state import Marker, StateFile
+from ctdbpy.servers.storage.subject import WATCH_MOUNTS
 
 log = logging.getLogger(__name__)
 
@@ -30,7 +31,6 @@ log = logging.getLogger(__name__)
 EVENT: Final = "watch-mounts"
 #: The watcher ends. After a downgrade, it is the last process that knows how shares were closed.
 END_EVENT: Final = "watch-ended"
-JOB: Final = Job(EVENT, timeout_s=None, is_essential=True)
 SCRIPTS: Final = {"samba": "50.samba", "nfs": "60.nfs", "iscsi": "70.iscsi"}
 _OPTION_PREFIX: Final = "CTDB"
 _RETRY_MS: Final = 1000
@@ -42,34 +42,34 @@ _REPEAT: Final = Marker("shares/{}/repeat")
 _FILES: Final = StateFile("shares/{}/watched-files", list[str])
 
 
-def follow(event: ScriptEvent, service: str, *, needs_watcher: bool = True) -> None:
-    """Have a service get EVENT, with the options of this event. needs_watcher: start one if none runs."""
-    options = {name: value for name, value in event.environ.items() if name.startswith(_OPTION_PREFIX)}
+def follow(node: Node, service: str, *, needs_watcher: bool = True) -> None:
+    """Have a service get EVENT, with the options of this node. needs_watcher: start one if none runs."""
+    own = {name: value for name, value in node.environ.items() if name.startswith(_OPTION_PREFIX)}
     try:
-        _OPTIONS.of(service).write(event, options)
+        _OPTIONS.of(service).write(node, own)
     except CheckError:
-        _WATCHED.of(service).set(event)
+        _WATCHED.of(service).set(node)
     if needs_watcher:
-        jobs.follow(event, JOB)
+        jobs.follow(node, WATCH_MOUNTS)
 
 
-def repeat_soon(event: ScriptEvent, service: str) -> None:
+def repeat_soon(node: Node, service: str) -> None:
     """Have a service get EVENT in a second, even if no mount changes."""
-    _REPEAT.of(service).set(event)
+    _REPEAT.of(service).set(node)
 
 
-def watch_files(event: ScriptEvent, service: str, paths: Collection[str]) -> None:
+def watch_files(node: Node, service: str, paths: Collection[str]) -> None:
     """Have a service also get EVENT within a second after one of these files has changed."""
     local = [path for path in paths if (mount := mounts.mount_of(path)) and mount.is_disk]
-    _FILES.of(service).try_write(event, local)
+    _FILES.of(service).try_write(node, local)
 
 
-def watch(event: ScriptEvent) -> None:
+def watch(node: Node) -> None:
     """The job. It ends with the daemon, or when no file server's script is enabled."""
-    servers = [_Server(event, service) for service in SCRIPTS]
+    servers = [_Server(node, service) for service in SCRIPTS]
     with socket.socket(socket.AF_UNIX) as daemon, mounts.MOUNTS.open("rb") as table:
-        daemon.connect(str(configured.daemon_socket(event)))
-        while any(map(event.is_enabled, SCRIPTS.values())):
+        daemon.connect(str(node.daemon_socket))
+        while any(map(node.is_enabled, SCRIPTS.values())):
             poll = select.poll()
             poll.register(daemon, select.POLLRDHUP)
             poll.register(table, select.POLLPRI)
@@ -88,14 +88,14 @@ def watch(event: ScriptEvent) -> None:
                     server.is_due = True
     for server in servers:
         if os.fork() == 0:
-            _handle_in_child(event, server.service, END_EVENT)
+            _handle_in_child(node, server.service, END_EVENT)
 
 
 @dataclass(slots=True)
 class _Server:
     """The events of one service. pid, pidfd: of the child that handles one now."""
 
-    event: ScriptEvent
+    node: Node
     service: str
     is_due: bool = True
     needs_retry: bool = False
@@ -106,21 +106,21 @@ class _Server:
     def wants_event(self) -> bool:
         """Whether there is another reason than the mounts."""
         before_ns, self.changed_ns = self.changed_ns, []
-        for path in _FILES.of(self.service).read(self.event) or ():
+        for path in _FILES.of(self.service).read(self.node) or ():
             with suppress(OSError):
                 self.changed_ns.append(os.stat(path).st_ctime_ns)
-        return self.needs_retry or self.changed_ns != before_ns or _REPEAT.of(self.service).exists(self.event)
+        return self.needs_retry or self.changed_ns != before_ns or _REPEAT.of(self.service).exists(self.node)
 
     def start_if_due(self) -> None:
         if not self.is_due or self.pidfd is not None:
             return
-        if _WATCHED.of(self.service).exists(self.event) and self.event.is_enabled(SCRIPTS[self.service]):
+        if _WATCHED.of(self.service).exists(self.node) and self.node.is_enabled(SCRIPTS[self.service]):
             self.is_due = self.needs_retry = False
             with suppress(OSError):  # The node's own disk may be read-only.
-                _REPEAT.of(self.service).delete(self.event)
+                _REPEAT.of(self.service).delete(self.node)
             self.pid = os.fork()
             if self.pid == 0:
-                _handle_in_child(self.event, self.service, EVENT)
+                _handle_in_child(self.node, self.service, EVENT)
             self.pidfd = os.pidfd_open(self.pid)
 
     def reap(self) -> None:
@@ -130,16 +130,15 @@ class _Server:
         self.needs_retry = os.waitpid(self.pid, 0)[1] != 0
 
 
-def _handle_in_child(watcher: ScriptEvent, service: str, event_name: str) -> NoReturn:
+def _handle_in_child(watcher: Node, service: str, event_name: str) -> NoReturn:
     status = 1
     try:
-        if options := _OPTIONS.of(service).read(watcher):
-            for name in list(os.environ):
-                if name.startswith(_OPTION_PREFIX):
-                    del os.environ[name]
-            os.environ.update(options)
-        event = ScriptEvent.from_environment(event_name, (), os.environ)
-        importlib.import_module(SERVICES[service]).run(event)
+        environ = watcher.environ
+        if saved := _OPTIONS.of(service).read(watcher):
+            others = {name: value for name, value in environ.items() if not name.startswith(_OPTION_PREFIX)}
+            environ = others | saved
+        with options.exported(Node.from_environment(environ)) as node:
+            subjects.find(Service, service).handler()(node, Event(event_name))
         status = 0
     except (CtdbpyError, OSError):
         pass  # `monitor` reports it.

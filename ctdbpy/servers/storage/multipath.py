@@ -8,18 +8,19 @@ from typing import Final
 
 from ctdbpy.errors import ServiceError
 from ctdbpy.runtime import commands
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.event import Event
+from ctdbpy.runtime.node import Node
 
 #: For all devices together: `multipath` waits for disks that do not answer.
 _TIMEOUT_S: Final = 10.0
 _ACTIVE: Final = re.compile(r"prio=.* status=active")
 
 
-def run(event: ScriptEvent) -> None:
+def run(node: Node, event: Event) -> None:
     """Handle an event. Raises ServiceError."""
     if event.name != "monitor":
         return
-    devices = event.option_list("CTDB_MONITOR_MPDEVICES")
+    devices = node.option_list("CTDB_MONITOR_MPDEVICES")
     for device in devices:
         paths = commands.run(
             ["multipath", "-ll", device], timeout_s=_TIMEOUT_S / len(devices), check=False

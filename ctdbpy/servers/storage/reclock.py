@@ -8,7 +8,8 @@ from typing import Final
 
 from ctdbpy.errors import ServiceError
 from ctdbpy.runtime import configured
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.event import Event
+from ctdbpy.runtime.node import Node
 from ctdbpy.servers.storage.acls import ACCESS_XATTR
 from ctdbpy.servers.storage.shared_directory import attribute
 
@@ -16,11 +17,11 @@ from ctdbpy.servers.storage.shared_directory import attribute
 _OWN_NAME: Final = ".ctdb"
 
 
-def run(event: ScriptEvent) -> None:
+def run(node: Node, event: Event) -> None:
     """Handle an event. Raises ServiceError."""
     if event.name != "init":
         return
-    lock = configured.settings(event).lock
+    lock = configured.settings(node).lock
     # The lock is a program ("!…"), which needs no directory from here.
     if not lock or lock.startswith("!"):
         return

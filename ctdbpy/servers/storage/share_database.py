@@ -11,7 +11,7 @@ from ctdbpy.client.databases import attach, read_locked
 from ctdbpy.client.presence import local_path
 from ctdbpy.client.transactions import Transaction
 from ctdbpy.runtime import configured
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
 from ctdbpy.wire.constants import DbFlag
 from ctdbpy.wire.records import RecordHeader
 
@@ -25,9 +25,9 @@ def transaction(connection: Connection) -> Transaction:
     return Transaction(connection, attach(connection, DATABASE, DbFlag.PERSISTENT), limit_s=_TIMEOUT_S)
 
 
-def fetch(event: ScriptEvent, *keys: bytes) -> dict[bytes, bytes]:
+def fetch(node: Node, *keys: bytes) -> dict[bytes, bytes]:
     """Values from this node's copy, b"" if missing. Does not create the database. Raises CtdbpyError."""
-    paths = configured.paths(event)
+    paths = configured.paths(node)
     if not any(paths.persistent.glob(f"{DATABASE}.*")) and not _exists(paths.socket):
         return dict.fromkeys(keys, b"")
     with Connection(paths.socket, timeout_s=_READ_TIMEOUT_S) as connection:

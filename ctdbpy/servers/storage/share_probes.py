@@ -15,7 +15,7 @@ from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Condition
 from ctdbpy.config.schema import mounts
 from ctdbpy.runtime import checks, typed_json
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
 from ctdbpy.runtime.state import StateFile
 from ctdbpy.servers.facts.locations import Share
 from ctdbpy.servers.storage import directories, space
@@ -58,9 +58,7 @@ _TURN: Final = StateFile("shares/{}/turn", Turn)
 _decode_probe: Final = typed_json.decoder(Probe)
 
 
-def choose(
-    event: ScriptEvent, file_server: FileServer, shares: list[Share]
-) -> tuple[list[Share], Turn | None]:
+def choose(node: Node, file_server: FileServer, shares: list[Share]) -> tuple[list[Share], Turn | None]:
     """The shares to probe now, and the next turn if they have to take turns.
 
     All are probed after a change of the shares or the mounts. Otherwise the work does not grow with their
@@ -68,7 +66,7 @@ def choose(
     """
     if len(shares) <= PROBES_MAX:
         return shares, None
-    last = _TURN.of(file_server.service).read(event)
+    last = _TURN.of(file_server.service).read(node)
     digest = zlib.crc32(repr((shares, sorted(mounts.read_mounts()))).encode())
     if last is None or last.digest != digest:
         return shares, Turn(digest, next=0)
@@ -82,13 +80,13 @@ def choose(
     return chosen, Turn(digest, next=start + PROBES_MAX)
 
 
-def save_turn(event: ScriptEvent, file_server: FileServer, turn: Turn, always: Collection[str]) -> None:
+def save_turn(node: Node, file_server: FileServer, turn: Turn, always: Collection[str]) -> None:
     """Have the next check probe this turn, and these directories."""
-    _TURN.of(file_server.service).try_write(event, replace(turn, always=frozenset(always)))
+    _TURN.of(file_server.service).try_write(node, replace(turn, always=frozenset(always)))
 
 
 def run(
-    event: ScriptEvent,
+    node: Node,
     file_server: FileServer,
     shares: list[Share],
     check_alive: Callable[[], None],
@@ -99,7 +97,7 @@ def run(
 
     check_alive, after_s: as for `checks.report_long_wait`.
     """
-    state_dir = file_server.state_dir(event)
+    state_dir = file_server.state_dir(node)
 
     def describe_wait() -> Condition:
         return codes.DIRECTORY_HANGS(
@@ -107,7 +105,7 @@ def run(
         )
 
     paths = [share.directory for share in shares]
-    with checks.report_long_wait(event, describe_wait, check_alive, after_s=after_s):
+    with checks.report_long_wait(node, describe_wait, check_alive, after_s=after_s):
         found = directories.probe_in_child(
             paths, lambda path: typed_json.encode(_probe(path)), state=state_dir
         )

@@ -24,8 +24,7 @@ from typing import Final, NamedTuple, Protocol
 
 from ctdbpy.config.schema import mounts
 from ctdbpy.errors import ServiceError
-from ctdbpy.runtime.actions import action
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
 from ctdbpy.servers.facts.directories import (
     DirectoryView,
     normalize,
@@ -240,9 +239,8 @@ def mark(path: str, token: int, markers: ExitStack) -> None:
             raise ServiceError(f"cannot write to '{marker.parent}': {error.strerror}") from None
 
 
-@action("directory.inspect", script="00.ctdb", needs_trust=False)
 def inspect(
-    _event: ScriptEvent, *, path: str, token: int, owner: str, group: str, default_group: str
+    _node: Node, *, path: str, token: int, owner: str, group: str, default_group: str
 ) -> DirectoryView:
     """`view` for the commands of older releases."""
     return view(path, token, owner, group, default_group, is_strict=True)

@@ -20,7 +20,7 @@ from ctdbpy.conditions.condition import Condition
 from ctdbpy.config.schema import mounts
 from ctdbpy.errors import CheckError, ServiceError
 from ctdbpy.runtime import checks
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
 from ctdbpy.runtime.state import Lifetime, StateFile
 from ctdbpy.servers.facts.locations import Share
 from ctdbpy.servers.storage import (
@@ -83,7 +83,7 @@ class _Findings:
 
 
 def check(
-    event: ScriptEvent,
+    node: Node,
     file_server: FileServer,
     check_alive: Callable[[], None] = lambda: None,
     *,
@@ -95,58 +95,58 @@ def check(
     only if a peer serves more. A full one is a status error, too, but no node is better. A missing directory
     is a warning. check_alive, after_s: as for `checks.report_long_wait`.
     """
-    file_server.save_served(event)
-    if mount_guard.is_skipped(event, file_server):
+    file_server.save_served(node)
+    if mount_guard.is_skipped(node, file_server):
         with suppress(CheckError):
-            availability.check(event, file_server.service, _directories(file_server.shares()), {}, {})
+            availability.check(node, file_server.service, _directories(file_server.shares()), {}, {})
         return False
-    _check_directories(event, file_server, check_alive, after_s)
+    _check_directories(node, file_server, check_alive, after_s)
     return True
 
 
 def _check_directories(
-    event: ScriptEvent, file_server: FileServer, check_alive: Callable[[], None], after_s: float
+    node: Node, file_server: FileServer, check_alive: Callable[[], None], after_s: float
 ) -> _Findings:
     all_shares = file_server.shares()
-    shares, turn = share_probes.choose(event, file_server, all_shares)
+    shares, turn = share_probes.choose(node, file_server, all_shares)
 
     def check_others() -> None:
         check_alive()
-        availability.raise_if_due(event, file_server.service)
+        availability.raise_if_due(node, file_server.service)
 
-    probes = share_probes.run(event, file_server, shares, check_others, after_s=after_s)
+    probes = share_probes.run(node, file_server, shares, check_others, after_s=after_s)
 
-    findings = _evaluate(event, file_server, shares, probes)
-    _evaluate_read_only(event, file_server, findings)
+    findings = _evaluate(node, file_server, shares, probes)
+    _evaluate_read_only(node, file_server, findings)
     if turn is not None:
-        share_probes.save_turn(event, file_server, turn, _worth_watching(findings))
+        share_probes.save_turn(node, file_server, turn, _worth_watching(findings))
 
-    _report_faults(event, file_server, findings)
+    _report_faults(node, file_server, findings)
     if findings.warnings:
-        event.conditions.append(findings.warnings[0].with_facts(more=_more(findings.warnings)))
-    with checks.tolerate_check_errors(event):
-        _guard_mounts(event, file_server, findings)
-        _remember_writable(event, file_server, findings.writable, all_shares)
-        _report_space(event, findings.what, findings.usages)
+        node.conditions.append(findings.warnings[0].with_facts(more=_more(findings.warnings)))
+    with checks.tolerate_check_errors(node):
+        _guard_mounts(node, file_server, findings)
+        _remember_writable(node, file_server, findings.writable, all_shares)
+        _report_space(node, findings.what, findings.usages)
     availability.check(
-        event, file_server.service, _directories(all_shares), findings.unmounted, findings.faults
+        node, file_server.service, _directories(all_shares), findings.unmounted, findings.faults
     )
     return findings
 
 
-def check_quotas(event: ScriptEvent, file_server: FileServer, paths: list[str]) -> None:
+def check_quotas(node: Node, file_server: FileServer, paths: list[str]) -> None:
     """Report full quotas although `check` is turned off. This never fails, and waits only briefly."""
     try:
         found = directories.probe_in_child(
-            paths, space.read_space, state=file_server.state_dir(event), timeout_s=_QUOTA_TIMEOUT_S
+            paths, space.read_space, state=file_server.state_dir(node), timeout_s=_QUOTA_TIMEOUT_S
         )
     except TimeoutError:
         return
     usages = {path: each for path, each in zip(paths, found, strict=True) if not isinstance(each, OSError)}
-    _report_space(event, file_server.directory_label, usages)
+    _report_space(node, file_server.directory_label, usages)
 
 
-def rehearse(event: ScriptEvent, file_server: FileServer) -> Rehearsal:
+def rehearse(node: Node, file_server: FileServer) -> Rehearsal:
     """Check the directories as a node would, and leave the server and the node's state alone.
 
     Raises ServiceError if clients would lose files that they have now, or if a file system hangs or is
@@ -157,12 +157,12 @@ def rehearse(event: ScriptEvent, file_server: FileServer) -> Rehearsal:
         raise ServiceError(wait)
 
     with tempfile.TemporaryDirectory() as scratch:
-        environ = {**event.environ, "CTDB_SOCKET": f"{scratch}/no-daemon"}
-        event = replace(event, state=Path(scratch), environ=environ, conditions=[], report_wait=give_up)
-        if mount_guard.is_skipped(event, file_server):
+        environ = {**node.environ, "CTDB_SOCKET": f"{scratch}/no-daemon"}
+        node = replace(node, state=Path(scratch), environ=environ, conditions=[], report_wait=give_up)
+        if mount_guard.is_skipped(node, file_server):
             return Rehearsal()
-        findings = _check_directories(event, file_server, lambda: None, checks.REPORT_WAIT_AFTER_S)
-        mount_points = expected_mounts.remembered(event, file_server)
+        findings = _check_directories(node, file_server, lambda: None, checks.REPORT_WAIT_AFTER_S)
+        mount_points = expected_mounts.remembered(node, file_server)
     if findings.broken:
         raise ServiceError(findings.broken[0])
     for directory, reason in findings.unmounted.items():
@@ -171,23 +171,23 @@ def rehearse(event: ScriptEvent, file_server: FileServer) -> Rehearsal:
                 raise ServiceError(f"{reason}, so the files that lie there now would not be served")
     roots = {os.path.realpath(share.directory) for share in file_server.shares()}
     shared_mounts = sorted(roots.intersection(mount_points))
-    return Rehearsal(shared_mounts, findings.unmounted, event.conditions, findings.bare)
+    return Rehearsal(shared_mounts, findings.unmounted, node.conditions, findings.bare)
 
 
-def forget(event: ScriptEvent, file_server: FileServer) -> None:
+def forget(node: Node, file_server: FileServer) -> None:
     """Forget on which mounts the shares were, and which were writable: the server leaves the node."""
-    expected_mounts.REMEMBERED.of(file_server.service).delete(event)
-    _WRITABLE.of(file_server.service).delete(event)
+    expected_mounts.REMEMBERED.of(file_server.service).delete(node)
+    _WRITABLE.of(file_server.service).delete(node)
 
 
 # -- what the probes mean ----------------------------------------------------------------------
 
 
 def _evaluate(
-    event: ScriptEvent, file_server: FileServer, shares: list[Share], probes: list[Probe | OSError]
+    node: Node, file_server: FileServer, shares: list[Share], probes: list[Probe | OSError]
 ) -> _Findings:
-    findings = _Findings(file_server.directory_label, expected_mounts.find_unmounted(event, file_server))
-    known = expected_mounts.remembered(event, file_server)
+    findings = _Findings(file_server.directory_label, expected_mounts.find_unmounted(node, file_server))
+    known = expected_mounts.remembered(node, file_server)
     table = mounts.read_mounts()
     for reason in findings.unmounted.values():
         expected_mounts.keep_share(findings.mount_points, known, reason.subject)
@@ -229,11 +229,11 @@ def _unreachable(what: str, share: Share, error: str) -> Condition:
     return codes.DIRECTORY_UNREACHABLE(what=what, path=share.directory, error=error, more="")
 
 
-def _evaluate_read_only(event: ScriptEvent, file_server: FileServer, findings: _Findings) -> None:
+def _evaluate_read_only(node: Node, file_server: FileServer, findings: _Findings) -> None:
     """A directory that was never writable is only a warning: it may be a snapshot."""
     if not findings.read_only:
         return
-    seen_writable = _WRITABLE.of(file_server.service).read(event) or set()
+    seen_writable = _WRITABLE.of(file_server.service).read(node) or set()
     for directory in findings.read_only:
         reason = codes.DIRECTORY_READ_ONLY(what=findings.what, path=directory, more="")
         may_be_intended = directory not in seen_writable
@@ -245,7 +245,7 @@ def _evaluate_read_only(event: ScriptEvent, file_server: FileServer, findings: _
         findings.faults[directory] = Fault(reason, can_read=True, may_be_intended=may_be_intended)
 
 
-def _report_faults(event: ScriptEvent, file_server: FileServer, findings: _Findings) -> None:
+def _report_faults(node: Node, file_server: FileServer, findings: _Findings) -> None:
     closed, read_only = dict(findings.unmounted), {}
     for directory, fault in findings.faults.items():
         if not fault.can_read:
@@ -255,7 +255,7 @@ def _report_faults(event: ScriptEvent, file_server: FileServer, findings: _Findi
     for code, reasons in ((codes.SHARE_CLOSED, closed), (codes.SHARE_READ_ONLY, read_only)):
         if reasons:
             names = availability.list_names(file_server.gate.names(reasons.keys()))
-            event.conditions.append(code(server=file_server.name, names=names, because=reasons[min(reasons)]))
+            node.conditions.append(code(server=file_server.name, names=names, because=reasons[min(reasons)]))
 
 
 def _directories(shares: list[Share]) -> set[str]:
@@ -281,34 +281,32 @@ def _worth_watching(findings: _Findings) -> list[str]:
     ]
 
 
-def _guard_mounts(event: ScriptEvent, file_server: FileServer, findings: _Findings) -> None:
+def _guard_mounts(node: Node, file_server: FileServer, findings: _Findings) -> None:
     """Remember the mounts that the shares use now, and have them watched."""
     if findings.mount_points or findings.unmounted or findings.faults:
-        mount_watcher.follow(event, file_server.service)
-    if findings.mount_points != expected_mounts.remembered(event, file_server):
-        expected_mounts.REMEMBERED.of(file_server.service).write(event, findings.mount_points)
-        mount_watcher.repeat_soon(event, file_server.service)
+        mount_watcher.follow(node, file_server.service)
+    if findings.mount_points != expected_mounts.remembered(node, file_server):
+        expected_mounts.REMEMBERED.of(file_server.service).write(node, findings.mount_points)
+        mount_watcher.repeat_soon(node, file_server.service)
 
 
-def _remember_writable(
-    event: ScriptEvent, file_server: FileServer, writable: set[str], shares: list[Share]
-) -> None:
+def _remember_writable(node: Node, file_server: FileServer, writable: set[str], shares: list[Share]) -> None:
     file = _WRITABLE.of(file_server.service)
-    before = file.read(event) or set()
+    before = file.read(node) or set()
     if writable - before:
         still_served = before.intersection(share.directory for share in shares)
-        file.write(event, writable | still_served)
+        file.write(node, writable | still_served)
 
 
 # -- space -------------------------------------------------------------------------------------
 
 
-def _report_space(event: ScriptEvent, what: str, usages: dict[str, Space]) -> None:
+def _report_space(node: Node, what: str, usages: dict[str, Space]) -> None:
     """Report full file systems and quotas.
 
     The conditions have no current figure, so that the verdict can merge those of all nodes.
     """
-    limit = event.option_int("CTDB_SHARE_USAGE_WARNING", _NEARLY_FULL_PERCENT, minimum=1, maximum=100)
+    limit = node.option_int("CTDB_SHARE_USAGE_WARNING", _NEARLY_FULL_PERCENT, minimum=1, maximum=100)
     for has_quota, full_code, nearly_code in (
         (False, codes.FILE_SYSTEM_FULL, codes.FILE_SYSTEM_NEARLY_FULL),
         (True, codes.QUOTA_FULL, codes.QUOTA_NEARLY_FULL),
@@ -317,9 +315,9 @@ def _report_space(event: ScriptEvent, what: str, usages: dict[str, Space]) -> No
         full = [path for path in paths if usages[path]["used_percent"] == 100]
         nearly = [path for path in paths if limit <= usages[path]["used_percent"] < 100]
         if full:
-            event.conditions.append(full_code(what=what, path=full[0], more=_more(full)))
+            node.conditions.append(full_code(what=what, path=full[0], more=_more(full)))
         if nearly:
-            event.conditions.append(nearly_code(what=what, path=nearly[0], more=_more(nearly), percent=limit))
+            node.conditions.append(nearly_code(what=what, path=nearly[0], more=_more(nearly), percent=limit))
 
 
 def _more(found: Sized) -> str:

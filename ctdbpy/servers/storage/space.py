@@ -11,11 +11,10 @@ from typing import Final, NotRequired, TypedDict
 
 from ctdbpy.config.schema import mounts
 from ctdbpy.errors import ClientError, ServiceError
-from ctdbpy.runtime import configured
-from ctdbpy.runtime.actions import action
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
 from ctdbpy.runtime.state import StateFile
 from ctdbpy.servers.storage import directories, expected_mounts, quotas
+from ctdbpy.servers.storage.subject import MEASURE_SPACE
 
 _TIMEOUT_S: Final = 5.0
 #: Asking starts a process on each node.
@@ -58,10 +57,9 @@ class _Answers:
 _ANSWERS: Final = StateFile("{}", _Answers)
 
 
-@action("space.measure", script="00.ctdb", needs_trust=False)
-def measure(event: ScriptEvent, *, paths: list[str]) -> list[Space]:
+def measure(node: Node, *, paths: list[str]) -> list[Space]:
     """Measure each directory. Raises ServiceError if a file system hangs."""
-    state_dir = event.state_dir("space")
+    state_dir = node.state_dir("space")
     try:
         results = directories.probe_in_child(paths, read_space, state=state_dir, timeout_s=_TIMEOUT_S)
     except TimeoutError as error:
@@ -79,7 +77,7 @@ def measure(event: ScriptEvent, *, paths: list[str]) -> list[Space]:
         else result
         for result in results
     ]
-    unmounted = expected_mounts.missing_mount_points(event, paths)
+    unmounted = expected_mounts.missing_mount_points(node, paths)
     for path, space in zip(paths, spaces, strict=True):
         if path in unmounted:
             space["unmounted"] = unmounted[path]
@@ -101,7 +99,7 @@ def write_error(space: Space) -> str:
 
 
 def ask_peers(
-    event: ScriptEvent, asker: str, paths: list[str], *, only: Collection[int] | None = None
+    node: Node, asker: str, paths: list[str], *, only: Collection[int] | None = None
 ) -> dict[str, list[Space]]:
     """By directory, how the other active nodes see it that have it mounted and answer.
 
@@ -110,10 +108,10 @@ def ask_peers(
     found: dict[str, list[Space]] = {path: [] for path in paths}
     if not paths or (only is not None and not only):
         return found
-    last, now_s = _ANSWERS.of(asker).read(event), time.monotonic()
+    last, now_s = _ANSWERS.of(asker).read(node), time.monotonic()
     if last is None or last.paths != paths or not 0 <= now_s - last.at_s < _ASK_PEERS_INTERVAL_S:
-        last = _Answers(paths, now_s, _measure_on_peers(event, paths, only))
-        _ANSWERS.of(asker).try_write(event, last)
+        last = _Answers(paths, now_s, _measure_on_peers(node, paths, only))
+        _ANSWERS.of(asker).try_write(node, last)
 
     for answer in last.answers:
         for path, space in zip(paths, answer, strict=True):
@@ -122,20 +120,17 @@ def ask_peers(
     return found
 
 
-def _measure_on_peers(
-    event: ScriptEvent, paths: list[str], only: Collection[int] | None
-) -> list[list[Space]]:
+def _measure_on_peers(node: Node, paths: list[str], only: Collection[int] | None) -> list[list[Space]]:
     # Imported here, because few health checks need them.
-    from ctdbpy.client.connection import Connection
     from ctdbpy.client.nodes import Cluster, active
     from ctdbpy.runtime.node_actions import ask_nodes
 
     try:
-        with Connection(configured.daemon_socket(event), timeout_s=_TIMEOUT_S) as connection:
+        with node.connect(timeout_s=_TIMEOUT_S) as connection:
             peers = active(Cluster(connection).nodes(), without=connection.pnn)
             if only is not None:
                 peers = [pnn for pnn in peers if pnn in only]
-            answers = ask_nodes(connection, peers, measure.name, {"paths": paths}, _TIMEOUT_S)[0]
+            answers = ask_nodes(connection, peers, MEASURE_SPACE.name, {"paths": paths}, _TIMEOUT_S)[0]
     except ClientError:
         return []
     # The first release with this action does not say whether a file system is mounted.

@@ -14,7 +14,8 @@ import sys
 from functools import partial
 
 from ctdbpy.errors import ServiceError
-from ctdbpy.runtime.actions import script_options
+from ctdbpy.runtime.node import Node
+from ctdbpy.runtime.options import script_options
 from ctdbpy.servers.nfs.servers import hand_made
 from ctdbpy.servers.nfs.servers.base import edit_files
 from ctdbpy.servers.nfs.servers.ganesha import Ganesha
@@ -40,10 +41,9 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("step", choices=steps)
     step = steps[parser.parse_args().step]
-    os.environ.setdefault("CTDB_BASE", "/etc/ctdb")
     try:
-        with script_options("60.nfs", "downgrade") as event:
-            if (server := Ganesha(event)).config_file.exists():
+        with script_options(Node.from_environment(os.environ), "60.nfs") as node:
+            if (server := Ganesha(node)).config_file.exists():
                 step(server)
     except (ServiceError, OSError) as error:
         sys.exit(f"ctdbpy: cannot change NFS-Ganesha's default for PrivilegedPort: {error}")

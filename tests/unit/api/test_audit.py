@@ -13,18 +13,16 @@ from ctdbpy.api.authorization import Caller
 from ctdbpy.api.command_runner import CALLER, CommandRunner
 from ctdbpy.client.databases import TDB_LOCK
 from ctdbpy.nas import commit, store
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
 from tests.unit.api.test_command_runner import until
 
 
 def test_a_change_has_its_caller_and_a_stream_resumes_after_it(daemon, monkeypatch):
     def add_receiver(cluster, *, name):
         environ = {"CTDB_TEST_MODE": "yes", "CTDB_BASE": str(daemon.base)}
-        event = replace(ScriptEvent.from_environment("commit", (), environ), author=cluster.connection.author)
+        node = replace(Node.from_environment(environ), author=cluster.connection.author)
         with TDB_LOCK:
-            commit.commit.function(
-                event, changes={f"receiver/{name}": {"name": name}}, expected={}, used_ids=[]
-            )
+            commit.commit(node, changes={f"receiver/{name}": {"name": name}}, expected={}, used_ids=[])
 
     monkeypatch.setattr("ctdbpy.api.command_runner.ROLES", {add_receiver: Role.ADMINISTER})
     # This daemon has no host of its own that it could reconcile.
@@ -36,7 +34,7 @@ def test_a_change_has_its_caller_and_a_stream_resumes_after_it(daemon, monkeypat
         async with CommandRunner(daemon.socket) as runner:
             await runner.history.start_position()
             await runner.run(add_receiver, name=name)
-            streamed = await until(runner.history.events(position), lambda event: event.change)
+            streamed = await until(runner.history.events(position), lambda node: node.change)
             return streamed[-1], await runner.run(reasons.events)
 
     first, _listed = asyncio.run(add("one", None))

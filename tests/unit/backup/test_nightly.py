@@ -17,7 +17,7 @@ from ctdbpy.backup.extraction import read_manifest, verify
 from ctdbpy.backup.manifest import NodeEntry
 from ctdbpy.backup.nightly_schedule import SAME_NODE_RETRY_S, Series
 from ctdbpy.runtime import typed_json
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
 from ctdbpy.servers.facts.locations import Share
 
 DAY_S = 24 * 3600
@@ -61,7 +61,7 @@ class Site:
         self.now_s += after_s
         self._connection.pnn = pnn
         environ = {"CTDB_TEST_MODE": "yes", "CTDB_BASE": str(self.base), **self.options}
-        outcome = nightly.back_up_if_due(ScriptEvent.from_environment("nightly-backup", (), environ))
+        outcome = nightly.back_up_if_due(Node.from_environment(environ))
         return "\n".join(each.text for each in outcome.conditions or ())
 
     def files(self):
@@ -181,11 +181,11 @@ def test_a_node_with_a_mistake_says_so_and_leaves_the_backup_to_the_others(site,
 
 def test_a_directory_in_a_share_or_an_export_is_refused_also_behind_a_link(site, tmp_path, monkeypatch):
     shares, exports = [Share(str(tmp_path / "back")), Share(str(tmp_path), is_parent=True)], []
-    monkeypatch.setattr(ScriptEvent, "is_enabled", lambda _self, _script: True)
+    monkeypatch.setattr(Node, "is_enabled", lambda _self, _script: True)
     monkeypatch.setattr(
-        nightly.configuration_cache, "load", lambda _event: SimpleNamespace(shares=lambda: shares)
+        nightly.configuration_cache, "load", lambda _node: SimpleNamespace(shares=lambda: shares)
     )
-    monkeypatch.setattr(nightly, "configured_server", lambda _event: SimpleNamespace(exports=lambda: exports))
+    monkeypatch.setattr(nightly, "configured_server", lambda _node: SimpleNamespace(exports=lambda: exports))
     (tmp_path / "link").symlink_to(site.backups)
     site.options["CTDB_BACKUP_DIR"] = str(tmp_path / "link")
     assert site.run() == ""

@@ -9,8 +9,8 @@ from dataclasses import replace
 
 import pytest
 
-from ctdbpy.backup.nightly_backup import INTERVAL_S, TIMEOUT_S
 from ctdbpy.backup.nightly_schedule import RETRY_S, SAME_NODE_RETRY_S, Result, Schedule, Series
+from ctdbpy.backup.subject import NIGHTLY_INTERVAL_S, NIGHTLY_TIMEOUT_S
 from ctdbpy.conditions import codes
 
 DAY_S = 24 * 3600
@@ -37,7 +37,7 @@ def node(pnn, now_s, active=(0, 1, 2)):
 def attempts(first_s, days, result, skews_s=(0, 0, 0)):
     """Let each node look at its interval. Returns the node and the time of each attempt."""
     series, found = NEW, []
-    for now_s in range(int(first_s), int(first_s + days * DAY_S), INTERVAL_S):
+    for now_s in range(int(first_s), int(first_s + days * DAY_S), NIGHTLY_INTERVAL_S):
         for pnn, skew_s in enumerate(skews_s):
             if (schedule := node(pnn, now_s + skew_s)).is_due(series):
                 series = replace(schedule.begin(series), result=result)
@@ -88,6 +88,6 @@ def test_an_attempt_that_does_not_end_is_reported_until_another_has_ended():
     assert node(0, now_s + 60).problems(series) == ()
     assert node(0, now_s + 60, active=(0, 2)).problems(series) == missed
     assert node(1, now_s + 60).problems(series) == missed
-    assert node(0, now_s + TIMEOUT_S).problems(series) == missed
+    assert node(0, now_s + NIGHTLY_TIMEOUT_S).problems(series) == missed
     retried = node(0, now_s + RETRY_S).begin(series)
     assert node(2, now_s + RETRY_S + 60).problems(retried) == missed

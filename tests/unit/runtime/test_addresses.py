@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from ctdbpy.runtime import addresses
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
 
 FIB_TRIE = """\
 Local:
@@ -35,8 +35,8 @@ def net(tmp_path: Path) -> Path:
     return tmp_path
 
 
-def event(base: Path) -> ScriptEvent:
-    return ScriptEvent("monitor", (), base, base, {})
+def make_node(base: Path) -> Node:
+    return Node(base, base, {}, is_health_check=True)
 
 
 def test_only_local_public_addresses_are_hosted(net: Path) -> None:
@@ -44,12 +44,12 @@ def test_only_local_public_addresses_are_hosted(net: Path) -> None:
         "# 192.0.2.255/24 pub0\n192.0.2.8/24 pub0\n\n 192.0.2.7/24 pub0\n2001:DB8:0::9/64 pub0\nnonsense\n"
     )
     (net / "public_addresses").write_text(lines)
-    assert addresses.public(event(net)) == ["192.0.2.8", "192.0.2.7", "2001:db8::9"]
-    assert addresses.hosted(event(net), net) == ["192.0.2.7", "2001:db8::9"]
+    assert addresses.public(make_node(net)) == ["192.0.2.8", "192.0.2.7", "2001:db8::9"]
+    assert addresses.hosted(make_node(net), net) == ["192.0.2.7", "2001:db8::9"]
 
 
 def test_a_node_without_the_file_hosts_none(net: Path) -> None:
-    assert addresses.hosted(event(net), net) == []
+    assert addresses.hosted(make_node(net), net) == []
 
 
 def test_a_network_or_broadcast_address_belongs_to_no_host(net: Path) -> None:
@@ -77,4 +77,4 @@ def test_a_listening_process_is_recognised(family: socket.AddressFamily, address
 
 def test_addresses_count_in_every_form_that_the_daemon_takes(net: Path) -> None:
     (net / "public_addresses").write_text("[2001:db8::9]/64 pub0\n::ffff:192.0.2.7/24 pub0\n")
-    assert addresses.hosted(event(net), net) == ["2001:db8::9", "192.0.2.7"]
+    assert addresses.hosted(make_node(net), net) == ["2001:db8::9", "192.0.2.7"]

@@ -16,7 +16,7 @@ import pytest
 
 from ctdbpy.errors import ServiceError
 from ctdbpy.runtime import addresses, service_control
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
 from ctdbpy.runtime.service_control import Daemon
 
 _serial = itertools.count()
@@ -42,10 +42,10 @@ _RESTART = """
 import sys
 from pathlib import Path
 from ctdbpy.runtime import service_control
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
 from ctdbpy.runtime.service_control import Daemon
 home, process, command = sys.argv[1:]
-event = ScriptEvent("startup", (), Path("/etc/ctdb"), Path(home), {"CTDB_SERVICE_MANAGER": "commands"})
+event = Node(Path("/etc/ctdb"), Path(home), {"CTDB_SERVICE_MANAGER": "commands"}, is_starting=True)
 service_control.restart(event, Daemon(("stub",), ("sh", "-c", command), process))
 """
 
@@ -81,31 +81,29 @@ def state(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("CTDB_SCRIPT_VARDIR", str(tmp_path / "state"))
 
 
-def event(**options: str) -> ScriptEvent:
+def make_node(**options: str) -> Node:
     state = Path(os.environ["CTDB_SCRIPT_VARDIR"])
-    return ScriptEvent(
-        "startup", (), Path("/etc/ctdb"), state, {"CTDB_SERVICE_MANAGER": "commands", **options}
-    )
+    return Node(Path("/etc/ctdb"), state, {"CTDB_SERVICE_MANAGER": "commands", **options}, is_starting=True)
 
 
 def test_a_daemon_is_started_and_stopped(stub: Stub) -> None:
-    assert not service_control.is_running(event(), stub.daemon)
-    service_control.start(event(), stub.daemon)
-    assert service_control.is_running(event(), stub.daemon)
-    service_control.stop(event(), stub.daemon)
-    assert not service_control.is_running(event(), stub.daemon)
+    assert not service_control.is_running(make_node(), stub.daemon)
+    service_control.start(make_node(), stub.daemon)
+    assert service_control.is_running(make_node(), stub.daemon)
+    service_control.stop(make_node(), stub.daemon)
+    assert not service_control.is_running(make_node(), stub.daemon)
 
 
 def test_stopping_a_daemon_that_does_not_run_is_harmless(stub: Stub) -> None:
-    service_control.stop(event(), stub.daemon)
+    service_control.stop(make_node(), stub.daemon)
 
 
 def test_a_paused_daemon_is_killed(stub: Stub, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(service_control, "_STOP_TIMEOUT_S", 0.1)
-    service_control.start(event(), stub.daemon)
+    service_control.start(make_node(), stub.daemon)
     [pid] = service_control.processes(stub.daemon)
     os.kill(pid, signal.SIGSTOP)
-    service_control.restart(event(), stub.daemon)
+    service_control.restart(make_node(), stub.daemon)
     assert service_control.processes(stub.daemon) != [pid]
 
 
@@ -128,26 +126,26 @@ def test_a_process_that_ends_just_as_it_is_stopped_is_not_waited_for(
 
 def test_a_server_has_started_once_it_listens(stub: Stub) -> None:
     (stub.home / "listens").touch()
-    service_control.start(event(), replace(stub.daemon, listens=True))
+    service_control.start(make_node(), replace(stub.daemon, listens=True))
     assert [addresses.is_listener(pid) for pid in service_control.processes(stub.daemon)] == [True]
 
 
 def test_a_server_that_does_not_listen_is_reported(stub: Stub, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(service_control, "_LISTEN_TIMEOUT_S", 0.2)
     with pytest.raises(ServiceError, match=r"process \d+ listens on no TCP port after 0\.2 s"):
-        service_control.start(event(), replace(stub.daemon, listens=True))
+        service_control.start(make_node(), replace(stub.daemon, listens=True))
 
 
 def test_a_server_that_ends_at_once_is_reported(stub: Stub) -> None:
     with pytest.raises(ServiceError, match=f"^cannot start '{stub.daemon.process}': it exited at once"):
-        service_control.start(event(), replace(stub.daemon, command=("true",), listens=True))
+        service_control.start(make_node(), replace(stub.daemon, command=("true",), listens=True))
 
 
 def test_a_start_does_not_interfere_with_an_earlier_one_that_hangs(
     stub: Stub, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(service_control, "_START_LOCK_TIMEOUT_S", 0.1)
-    at_home = replace(event(), state=stub.home)
+    at_home = replace(make_node(), state=stub.home)
     waits = f"echo hangs >{stub.home}/said; exec sleep 60"
     argv = [sys.executable, "-c", _RESTART, str(stub.home), stub.daemon.process, waits]
     older = subprocess.Popen(argv, process_group=0)
@@ -165,7 +163,7 @@ def test_a_start_does_not_interfere_with_an_earlier_one_that_hangs(
 
 def test_a_started_daemon_does_not_delay_its_next_start(stub: Stub, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(service_control, "_START_LOCK_TIMEOUT_S", 0.1)
-    at_home = replace(event(), state=stub.home)
+    at_home = replace(make_node(), state=stub.home)
     service_control.start(at_home, stub.daemon)
     [pid] = service_control.processes(stub.daemon)
     service_control.restart(at_home, stub.daemon)
@@ -173,21 +171,21 @@ def test_a_started_daemon_does_not_delay_its_next_start(stub: Stub, monkeypatch:
 
 
 def test_a_reload_reaches_the_main_process(stub: Stub) -> None:
-    service_control.start(event(), stub.daemon)
-    service_control.reload(event(), stub.daemon)
+    service_control.start(make_node(), stub.daemon)
+    service_control.reload(make_node(), stub.daemon)
     assert stub.said() == "reload\n"
     (stub.home / "pid").write_text("1\n")
-    service_control.reload(event(), stub.daemon)
+    service_control.reload(make_node(), stub.daemon)
     assert stub.said() == "reload\n"
 
 
 def test_reloading_a_daemon_that_does_not_run_is_an_error(stub: Stub) -> None:
     with pytest.raises(ServiceError, match=f"^cannot reload '{stub.daemon.process}': it does not run$"):
-        service_control.reload(event(), stub.daemon)
+        service_control.reload(make_node(), stub.daemon)
 
 
 def test_processes_of_another_container_are_not_ours(stub: Stub, monkeypatch: pytest.MonkeyPatch) -> None:
-    service_control.start(event(), stub.daemon)
+    service_control.start(make_node(), stub.daemon)
     readlink = os.readlink
     with monkeypatch.context() as patch:
         patch.setattr(
@@ -216,7 +214,7 @@ def test_systemd_gets_the_name_of_the_installed_unit(
     systemctl.chmod(0o755)
     monkeypatch.setenv("PATH", str(tools), prepend=":")
     monkeypatch.setattr(service_control, "_UNIT_DIRECTORIES", (str(tmp_path / "none"), str(tmp_path)))
-    systemd = event(CTDB_SERVICE_MANAGER="systemd")
+    systemd = make_node(CTDB_SERVICE_MANAGER="systemd")
     service_control.start(systemd, stub.daemon)
     (tmp_path / "stubd.service").touch()
     service_control.restart(systemd, stub.daemon)
@@ -237,7 +235,7 @@ def test_a_unit_that_does_not_stop_is_killed(
     systemctl.chmod(0o755)
     monkeypatch.setenv("PATH", str(systemctl.parent), prepend=":")
     monkeypatch.setattr(service_control, "_STOP_TIMEOUT_S", 3.0)
-    service_control.restart(event(CTDB_SERVICE_MANAGER="systemd"), stub.daemon)
+    service_control.restart(make_node(CTDB_SERVICE_MANAGER="systemd"), stub.daemon)
     assert asked.read_text().splitlines() == [
         "stop stub",
         "kill --signal=KILL stub",
@@ -250,4 +248,4 @@ def test_an_unknown_manager_is_reported_in_one_line(stub: Stub) -> None:
     with pytest.raises(
         ServiceError, match=r"cannot use CTDB_SERVICE_MANAGER='upstart' .*'systemd' or 'commands'"
     ):
-        service_control.start(event(CTDB_SERVICE_MANAGER="upstart"), replace(stub.daemon))
+        service_control.start(make_node(CTDB_SERVICE_MANAGER="upstart"), replace(stub.daemon))

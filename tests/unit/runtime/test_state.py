@@ -13,7 +13,7 @@ import pytest
 from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Condition, Level
 from ctdbpy.errors import CheckError
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
 from ctdbpy.runtime.state import Lifetime, Marker, StateFile
 
 
@@ -36,16 +36,16 @@ FILE = StateFile("record", Record)
 
 
 @pytest.fixture
-def event(tmp_path: Path) -> ScriptEvent:
-    return ScriptEvent("monitor", (), tmp_path, tmp_path, {})
+def node(tmp_path: Path) -> Node:
+    return Node(tmp_path, tmp_path, {}, is_health_check=True)
 
 
-def test_a_record_comes_back_as_it_was_written(event: ScriptEvent) -> None:
+def test_a_record_comes_back_as_it_was_written(node: Node) -> None:
     pairs = frozenset({("a", 1), ("\udcff", 2)})
     record = Record(1, 2.5, pairs, {"/a": Size(used=1)}, Level.ERROR, codes.CHECK_FAILED(error="x"))
-    assert FILE.read(event) is None
-    FILE.write(event, record)
-    assert FILE.read(event) == record
+    assert FILE.read(node) is None
+    FILE.write(node, record)
+    assert FILE.read(node) == record
 
 
 @pytest.mark.parametrize(
@@ -63,41 +63,41 @@ def test_a_record_comes_back_as_it_was_written(event: ScriptEvent) -> None:
         b'{"count": 1, "reason": "words"}',
     ],
 )
-def test_damaged_or_foreign_content_counts_as_absent(event: ScriptEvent, content: bytes) -> None:
-    FILE.path(event).write_bytes(content)
-    assert FILE.read(event) is None
-    FILE.write(event, Record(1))
-    assert FILE.read(event) == Record(1)
+def test_damaged_or_foreign_content_counts_as_absent(node: Node, content: bytes) -> None:
+    FILE.path(node).write_bytes(content)
+    assert FILE.read(node) is None
+    FILE.write(node, Record(1))
+    assert FILE.read(node) == Record(1)
 
 
-def test_another_release_may_have_more_or_fewer_fields(event: ScriptEvent) -> None:
-    FILE.path(event).write_text('{"count": 3, "at_s": 4, "newer": []}')
-    assert FILE.read(event) == Record(3, 4.0)
+def test_another_release_may_have_more_or_fewer_fields(node: Node) -> None:
+    FILE.path(node).write_text('{"count": 3, "at_s": 4, "newer": []}')
+    assert FILE.read(node) == Record(3, 4.0)
 
 
-def test_an_unchanged_value_is_not_written_again(event: ScriptEvent) -> None:
-    FILE.write(event, Record(1))
-    inode = FILE.path(event).stat().st_ino
-    FILE.write(event, Record(1))
-    assert FILE.path(event).stat().st_ino == inode
+def test_an_unchanged_value_is_not_written_again(node: Node) -> None:
+    FILE.write(node, Record(1))
+    inode = FILE.path(node).stat().st_ino
+    FILE.write(node, Record(1))
+    assert FILE.path(node).stat().st_ino == inode
 
 
-def test_a_failed_write_is_an_error_of_the_check(event: ScriptEvent) -> None:
-    FILE.path(event).mkdir()
-    FILE.try_write(event, Record(1))
+def test_a_failed_write_is_an_error_of_the_check(node: Node) -> None:
+    FILE.path(node).mkdir()
+    FILE.try_write(node, Record(1))
     with pytest.raises(CheckError, match="cannot write"):
-        FILE.write(event, Record(1))
+        FILE.write(node, Record(1))
 
 
-def test_each_subject_has_its_own_file(event: ScriptEvent) -> None:
+def test_each_subject_has_its_own_file(node: Node) -> None:
     stopped = Marker("{}.stopped", Lifetime.LASTING)
-    stopped.of("samba").set(event)
-    assert (event.state / "lasting/samba.stopped").exists()
-    assert not stopped.of("nfs").exists(event)
+    stopped.of("samba").set(node)
+    assert (node.state / "lasting/samba.stopped").exists()
+    assert not stopped.of("nfs").exists(node)
 
 
-def test_a_write_to_a_full_disk_leaves_no_file(event, tmp_path):
+def test_a_write_to_a_full_disk_leaves_no_file(node, tmp_path):
     (tmp_path / f"record.{os.getpid()}").symlink_to("/dev/full")
     with pytest.raises(CheckError, match="No space"):
-        FILE.write(event, Record(1))
+        FILE.write(node, Record(1))
     assert not list(tmp_path.iterdir())

@@ -13,7 +13,7 @@ import pytest
 from ctdbpy.conditions import codes
 from ctdbpy.errors import ServiceError
 from ctdbpy.runtime import service_control, state, supervisor
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
 from ctdbpy.runtime.supervisor import SupervisedService
 from tests.unit.runtime.test_service_control import Stub
 
@@ -24,33 +24,33 @@ class Service:
     def __init__(self, home: Path) -> None:
         (home / "socket").touch()
         self.options = {"CTDB_SERVICE_MANAGER": "commands", "CTDB_SOCKET": str(home / "socket")}
-        self.event = ScriptEvent("monitor", (), home, home / "state", self.options)
+        self.node = Node(home, home / "state", self.options, is_health_check=True)
         self.daemon = Stub(home).daemon
-        self.note = service_control.supervision_file(self.event, self.daemon)
+        self.note = service_control.supervision_file(self.node, self.daemon)
 
     def start(self) -> None:
-        service_control.start(self.event, self.daemon)
+        service_control.start(self.node, self.daemon)
 
     def pid(self) -> int | None:
-        return service_control.reported_pid(self.event, self.daemon)
+        return service_control.reported_pid(self.node, self.daemon)
 
     def crash(self) -> None:
         assert not service_control._signal_and_wait([self.pid()], signal.SIGKILL, 60)
 
     def monitor(self, check=lambda: None) -> None:
-        supervisor.monitor(self.event, SupervisedService("50.stub", self.daemon, self.start), check)
+        supervisor.monitor(self.node, SupervisedService("50.stub", self.daemon, self.start), check)
 
 
 @pytest.fixture
 def service(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Service]:
-    monkeypatch.setattr(supervisor, "_is_active", lambda _event: True)
-    monkeypatch.setattr(supervisor, "_is_shut_down", lambda _event: False)
+    monkeypatch.setattr(supervisor, "_is_active", lambda _node: True)
+    monkeypatch.setattr(supervisor, "_is_shut_down", lambda _node: False)
     service = Service(tmp_path)
     service.start()
     service.monitor()
     yield service
-    service_control.stop(service.event, service.daemon)
-    assert all(each.code == codes.SERVER_CRASHED for each in service.event.conditions)
+    service_control.stop(service.node, service.daemon)
+    assert all(each.code == codes.SERVER_CRASHED for each in service.node.conditions)
 
 
 def test_a_check_that_meets_the_crash_is_repeated(service: Service) -> None:
@@ -67,14 +67,14 @@ def test_a_check_that_meets_the_crash_is_repeated(service: Service) -> None:
 
 
 def test_a_crash_between_a_start_and_the_first_check_is_one_too(service: Service) -> None:
-    service_control.restart(service.event, service.daemon)
+    service_control.restart(service.node, service.daemon)
     service.crash()
     service.monitor()
-    assert service.pid() and service.event.conditions
+    assert service.pid() and service.node.conditions
 
 
 def test_our_own_stop_is_no_crash_even_if_the_pid_file_stays(service: Service) -> None:
-    service_control.stop(service.event, service.daemon)
+    service_control.stop(service.node, service.daemon)
     service.monitor()
     assert (service.pid(), service.daemon.pid_file.exists()) == (None, True)
 
@@ -98,7 +98,7 @@ def test_another_process_with_the_same_pid_is_not_taken_for_the_service(service:
 
 
 def test_a_restart_that_meets_the_shutdown_is_undone(service: Service, monkeypatch) -> None:
-    monkeypatch.setattr(supervisor, "_is_shut_down", lambda _event: True)
+    monkeypatch.setattr(supervisor, "_is_shut_down", lambda _node: True)
     service.crash()
     with pytest.raises(ServiceError):
         service.monitor()
@@ -142,5 +142,5 @@ def test_a_unit_that_fails_while_it_is_stopped_has_not_crashed(
     (tmp_path / "systemctl").write_text(f"#!/bin/sh\nprintf '%s\\n' MainPID=0 Result={result} {times}\n")
     (tmp_path / "systemctl").chmod(0o755)
     monkeypatch.setenv("PATH", str(tmp_path))
-    event = ScriptEvent("monitor", (), tmp_path, tmp_path, {"CTDB_SERVICE_MANAGER": "systemd"})
-    assert service_control.has_crashed(event, service_control.Daemon(("stub",), (), "stub")) is has_crashed
+    node = Node(tmp_path, tmp_path, {"CTDB_SERVICE_MANAGER": "systemd"}, is_health_check=True)
+    assert service_control.has_crashed(node, service_control.Daemon(("stub",), (), "stub")) is has_crashed

@@ -95,14 +95,14 @@ def test_a_file_of_another_kind_counts_as_corrupt(stand: Stand) -> None:
 def test_a_persistent_database_that_crashes_libtdb_is_moved_before_the_daemon_opens_it(
     stand: Stand, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    from ctdbpy.runtime.event import ScriptEvent
+    from ctdbpy.runtime.node import Node
     from ctdbpy.store.kept_copies import kept_copies
     from ctdbpy.system import database
 
     path = stand.directory / "persistent" / "one.tdb.0"
     path.write_bytes(b"crashes")
     monkeypatch.setattr(database, "_check_in_child", lambda *_arguments, **_options: os._exit(139))
-    database.check_files(ScriptEvent.from_environment("init", [], {"CTDB_BASE": str(stand.base)}))
+    database.check_files(Node.from_environment({"CTDB_BASE": str(stand.base)}))
     assert [each.read_bytes() for each in kept_copies(path.parent)] == [b"crashes"]
     assert b"was corrupt" in path.read_bytes()
 
@@ -128,7 +128,7 @@ def test_corrupt_volatile_databases_are_moved_away_and_the_oldest_deleted(stand:
 def test_a_locked_persistent_database_is_left_to_the_daemon(
     stand: Stand, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    from ctdbpy.runtime.event import ScriptEvent
+    from ctdbpy.runtime.node import Node
     from ctdbpy.system import database
 
     path = stand.directory / "persistent" / "one.tdb.0"
@@ -144,7 +144,7 @@ def test_a_locked_persistent_database_is_left_to_the_daemon(
         os._exit(0)
     os.read(read, 1)
     try:
-        database.check_files(ScriptEvent.from_environment("init", [], {"CTDB_BASE": str(stand.base)}))
+        database.check_files(Node.from_environment({"CTDB_BASE": str(stand.base)}))
     finally:
         os.kill(child, 9)
         os.waitpid(child, 0)

@@ -10,7 +10,7 @@ from ctdbpy.config.importer import import_files
 from ctdbpy.config.parsing.inifile import with_option, without_option
 from ctdbpy.config.paths import Paths
 from ctdbpy.errors import ConfigError
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
 from ctdbpy.system.settings import (
     set_unprivileged_value,
     set_value,
@@ -23,15 +23,15 @@ LOCK = "[cluster]\n\trecovery lock = /cluster/lock\n"
 
 
 @pytest.fixture
-def event(tmp_path) -> ScriptEvent:
+def node(tmp_path) -> Node:
     (tmp_path / "ctdb.conf").write_text(MARK + LOCK)
     (tmp_path / "nodes").write_text("127.0.0.1\n127.0.0.2\n127.0.0.3\n")
-    return ScriptEvent.from_environment("set", (), {"CTDB_TEST_MODE": "yes", "CTDB_BASE": str(tmp_path)})
+    return Node.from_environment({"CTDB_TEST_MODE": "yes", "CTDB_BASE": str(tmp_path)})
 
 
 @pytest.fixture
-def paths(event) -> Paths:
-    return Paths.from_environment(event.environ)
+def paths(node) -> Paths:
+    return Paths.from_environment(node.environ)
 
 
 @pytest.mark.parametrize(
@@ -60,12 +60,12 @@ def test_an_import_keeps_the_agents_quorum(paths):
     ]
 
 
-def test_values_are_stored_outside_the_agents_files(event, paths):
-    change = set_value.function(event, name="quorum", value="majority", dry_run=True)
+def test_values_are_stored_outside_the_agents_files(node, paths):
+    change = set_value(node, name="quorum", value="majority", dry_run=True)
     assert change == {"fact": "[cluster] quorum", "before": "lock", "after": "majority"}
     assert not paths.own_conf.exists()
     for name, value in (("storage driver", "cephfs"), ("fence timeout", "2 min"), ("PauseTolerance", "25s")):
-        set_unprivileged_value.function(event, name=name, value=value, dry_run=False)
+        set_unprivileged_value(node, name=name, value=value, dry_run=False)
     assert paths.conf.read_text() == MARK + LOCK
     loaded = load(paths)
     assert (loaded.settings.storage_driver, loaded.settings.fence_timeout_s) == ("cephfs", 120)
@@ -85,18 +85,18 @@ def test_values_are_stored_outside_the_agents_files(event, paths):
         ("fence command", "/bin/true", "without TLS"),
     ],
 )
-def test_a_refused_value_changes_nothing(event, paths, name, value, why):
+def test_a_refused_value_changes_nothing(node, paths, name, value, why):
     paths.tunables_directory.mkdir()
     (paths.tunables_directory / "site.tunables").write_text("MonitorInterval=30\n")
     with pytest.raises(ConfigError, match=why):
-        set_unprivileged_value.function(event, name=name, value=value, dry_run=False)
+        set_unprivileged_value(node, name=name, value=value, dry_run=False)
     assert not paths.own_conf.exists() and not paths.tunables.exists()
 
 
-def test_a_node_with_a_cluster_key_takes_no_value_over_a_plain_link(event, paths):
+def test_a_node_with_a_cluster_key_takes_no_value_over_a_plain_link(node, paths):
     paths.cluster_key.touch()
     with pytest.raises(ConfigError, match="without TLS"):
-        set_unprivileged_value.function(event, name="quorum", value="lock", dry_run=False)
+        set_unprivileged_value(node, name="quorum", value="lock", dry_run=False)
 
 
 @pytest.mark.parametrize(
@@ -117,23 +117,23 @@ def test_each_line_of_a_removed_option_goes():
     assert without_option(text, "cluster", "port") == "# mine\n[Cluster]\nx = 1\n[legacy]\nport = 3\n"
 
 
-def test_a_removed_value_has_its_default_again(event, paths):
-    default = unset_value.function(event, name="PauseTolerance", dry_run=False)["after"]
+def test_a_removed_value_has_its_default_again(node, paths):
+    default = unset_value(node, name="PauseTolerance", dry_run=False)["after"]
     assert not paths.tunables.exists()
     for name, value, after in (("PauseTolerance", "25", default), ("quorum", "majority", "lock")):
-        set_value.function(event, name=name, value=value, dry_run=False)
-        unset_value.function(event, name=name, dry_run=True)
-        change = unset_unprivileged_value.function(event, name=name, dry_run=False)
+        set_value(node, name=name, value=value, dry_run=False)
+        unset_value(node, name=name, dry_run=True)
+        change = unset_unprivileged_value(node, name=name, dry_run=False)
         assert (change["before"], change["after"]) == (value, after)
     assert load(paths).quorum.value == "lock"
 
 
-def test_a_value_that_another_file_would_keep_is_not_removed(event, paths):
+def test_a_value_that_another_file_would_keep_is_not_removed(node, paths):
     paths.tunables_directory.mkdir()
     (paths.tunables_directory / "site.tunables").write_text("MonitorInterval=30\n")
     for name, why in (("MonitorInterval", "overrides it"), ("log level", "ctdb_debuglevel")):
         with pytest.raises(ConfigError, match=f"cannot unset '{name}': .*{why}"):
-            unset_value.function(event, name=name, dry_run=False)
+            unset_value(node, name=name, dry_run=False)
     paths.cluster_key.touch()
     with pytest.raises(ConfigError, match="without TLS"):
-        unset_unprivileged_value.function(event, name="quorum", dry_run=False)
+        unset_unprivileged_value(node, name="quorum", dry_run=False)

@@ -6,6 +6,7 @@ from __future__ import annotations
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager
+from dataclasses import replace
 from functools import reduce
 from pathlib import PurePosixPath
 from typing import Final
@@ -24,17 +25,18 @@ def nfs_exports(_state: AgentState, *, path: str) -> list[tuple[str, str, str]]:
     For each: the path that clients mount, a directory relative to that, and the same directory on this node.
     """
     # Imported here, because they would slow down the start of each worker.
-    from ctdbpy.runtime.actions import script_options
+    from ctdbpy.runtime.node import Node
+    from ctdbpy.runtime.options import script_options
     from ctdbpy.servers.nfs import overlap
     from ctdbpy.servers.nfs.servers.ganesha import Ganesha
     from ctdbpy.servers.nfs.servers.selection import configured_server
 
-    os.environ["CTDB_BASE"] = str(Paths.from_environment(os.environ).etc)
+    host = replace(Node.from_environment(os.environ), base=Paths.from_environment(os.environ).etc)
     found = []
-    with _as_os_error(), script_options("60.nfs", "check") as event:
-        if not event.is_enabled("60.nfs"):
+    with _as_os_error(), script_options(host, "60.nfs") as node:
+        if not node.is_enabled("60.nfs"):
             return []
-        server = configured_server(event)
+        server = configured_server(node)
         by_pseudo = isinstance(server, Ganesha) and server.configuration().is_on("mount_path_pseudo")
         for export in server.all_exports():
             if not export["read_only"] and (common := overlap.common_directory(export, path)):

@@ -23,7 +23,7 @@ from ctdbpy.errors import CtdbpyError, ServiceError
 from ctdbpy.host.ip import netlink, nftables, table_watch, xfrm
 from ctdbpy.host.ip.table_watch import RulesetEvents, Stamp
 from ctdbpy.runtime import addresses, commands, log
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
 from ctdbpy.servers.nfs.handover import notices
 from ctdbpy.servers.nfs.handover.core.effects import BlockPorts, RouteLocks
 from ctdbpy.servers.nfs.handover.daemon_link import DaemonLink
@@ -51,8 +51,8 @@ _ROUTES_TOLERANCE_S: Final = 30.0
 class Firewall:
     """Remembers the last jobs, so that it can restore what other programs have removed."""
 
-    def __init__(self, event: ScriptEvent, link: DaemonLink, local: LocalServer) -> None:
-        self._event = event
+    def __init__(self, node: Node, link: DaemonLink, local: LocalServer) -> None:
+        self._node = node
         self._link = link
         self._local = local
         self._ruleset_events = RulesetEvents()
@@ -101,7 +101,7 @@ class Firewall:
             self._route = job
             if not self.is_routing:
                 return
-            public = tuple(sorted({*addresses.public_of_cluster(self._event), *link.public}))
+            public = tuple(sorted({*addresses.public_of_cluster(self._node), *link.public}))
             lock_node = job.lock_node if job.lock_node in link.members else None
             routing = LockRouting(link.pnn, link.members, lock_node, public, ports, tuple(sorted(job.routed)))
             self._restore_routing_table()
@@ -192,7 +192,7 @@ class Firewall:
 
     def _restore_routing_table(self) -> None:
         with self._routing_lock:
-            if not is_forwarding(self._event):
+            if not is_forwarding(self._node):
                 # 60.nfs removes what the script had loaded before it was disabled.
                 self.routing = None
                 self._routing_policies.replace(())

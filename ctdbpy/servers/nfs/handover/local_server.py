@@ -22,7 +22,7 @@ from ctdbpy.host.ip.netlink import Netlink
 from ctdbpy.net.rpc import oncrpc
 from ctdbpy.runtime import commands, configured, log, service_control
 from ctdbpy.runtime.connections import to_connection
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
 from ctdbpy.servers.nfs.client_names import owner_of
 from ctdbpy.servers.nfs.handover import ceph_connections, dlm_waits, notices
 from ctdbpy.servers.nfs.handover.client_watch import ClientWatch
@@ -54,11 +54,11 @@ _RESEND_S: Final = 5.0
 class LocalServer:
     """Jobs of different queues may run at the same time. All raise CtdbpyError and OSError."""
 
-    def __init__(self, event: ScriptEvent, link: DaemonLink, post: Callable[[inputs.Input], None]) -> None:
-        self._event = event
+    def __init__(self, node: Node, link: DaemonLink, post: Callable[[inputs.Input], None]) -> None:
+        self._node = node
         self._link = link
         self._post = post
-        self.clients = ClientWatch(configured.daemon_socket(event).parent)
+        self.clients = ClientWatch(node.daemon_socket.parent)
         self._lock = threading.RLock()
         self._grace_lock = threading.Lock()
         self._incarnation = ""
@@ -75,7 +75,7 @@ class LocalServer:
         #: By public address: the clients' ends of the connections that this process has reset.
         self._reset: defaultdict[str, set[tuple[str, int]]] = defaultdict(set)
         self._resend_s = 0.0
-        self.server = configured_server(event)
+        self.server = configured_server(node)
         self.nfs_port, self.lock_port, self.traits = 2049, self.server.lock_port, Traits()
         self._address = LOCALHOST
         #: Why the configuration cannot be read, or "".
@@ -137,11 +137,11 @@ class LocalServer:
         return bool(poll.poll(0))
 
     def _configure(self, *, is_new: bool) -> None:
-        event = self._event
-        self.traits = replace(self.traits, is_forwarding=is_forwarding(event))
+        node = self._node
+        self.traits = replace(self.traits, is_forwarding=is_forwarding(node))
         if is_new or not self._incarnation:
             # A running server keeps the settings and the release with which it has started.
-            self.server = server = configured_server(event)
+            self.server = server = configured_server(node)
             profile = server.profile()
             self.nfs_port, self.lock_port, self._address = (
                 profile.port,
@@ -163,7 +163,7 @@ class LocalServer:
                 lease_s=server.lease_s,
                 expiry_s=server.expiry_s if is_new and isinstance(server, Ganesha) else server.lease_s,
             )
-        timeout_s = event.option_int(
+        timeout_s = node.option_int(
             "CTDB_NFS_RELEASE_TIMEOUT", _RELEASE_TIMEOUT_S, maximum=_RELEASE_TIMEOUT_MAX_S
         )
         self.traits = replace(self.traits, release_timeout_s=timeout_s)
@@ -233,7 +233,7 @@ class LocalServer:
 
     def evict(self, job: effects.Evict) -> None:
         if (
-            driver_of(configured.settings(self._event).storage_driver) == CEPHFS
+            driver_of(configured.settings(self._node).storage_driver) == CEPHFS
             and self.server.has_online_grace
         ):
             # In a process of its own, because Ceph's libraries cannot be interrupted.

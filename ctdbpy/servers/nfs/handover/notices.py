@@ -14,7 +14,7 @@ from ctdbpy.host.ip import raw_packets
 from ctdbpy.host.ip.announcements import pack_address
 from ctdbpy.host.ip.connections import RawSender
 from ctdbpy.runtime import addresses, log
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
 from ctdbpy.servers.nfs import nsm
 from ctdbpy.servers.nfs.handover.core.effects import Notify
 from ctdbpy.servers.smb.domain_state import member_name
@@ -24,11 +24,11 @@ TIMEOUT_S: Final = 60.0
 _log = logging.getLogger(__name__)
 
 
-def send(event: ScriptEvent, job: Notify, lock_port: int, connections: Iterable[tuple[str, int]]) -> None:
+def send(node: Node, job: Notify, lock_port: int, connections: Iterable[tuple[str, int]]) -> None:
     """Raises ServiceError if the address is not on this host. connections: of the last lock manager."""
     _check_local(job.address)
     tickle(job.address, lock_port, connections)
-    notifications = nsm.build_notifications(sorted(job.hosts), [job.address], server_names(event))
+    notifications = nsm.build_notifications(sorted(job.hosts), [job.address], server_names(node))
     unanswered = nsm.send(notifications, job.epoch or int(time.time()), timeout_s=TIMEOUT_S)
     _check_local(job.address)
     if notifications:
@@ -36,10 +36,10 @@ def send(event: ScriptEvent, job: Notify, lock_port: int, connections: Iterable[
         _log.log(log.NOTICE, "notified clients of %s to reclaim their locks: %s", job.address, answered)
 
 
-def server_names(event: ScriptEvent) -> list[str]:
+def server_names(node: Node) -> list[str]:
     """The names by which clients may have mounted: those of the option, and the cluster's in its domain."""
-    names = list(event.option_list("CTDB_NFS_SERVER_NAMES"))
-    if name := member_name(event):
+    names = list(node.option_list("CTDB_NFS_SERVER_NAMES"))
+    if name := member_name(node):
         names += [name, name.partition(".")[0]]
     return list(dict.fromkeys(names))
 

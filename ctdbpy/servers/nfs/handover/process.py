@@ -19,7 +19,7 @@ import sys
 import threading
 import time
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import asdict, replace
 from functools import partial
@@ -30,8 +30,8 @@ import ctdbpy
 from ctdbpy.client.nfs_grace import GraceFile
 from ctdbpy.config.schema.script_variables import VARIABLES
 from ctdbpy.errors import CtdbpyError
-from ctdbpy.runtime import checks, configured, log
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime import checks, log
+from ctdbpy.runtime.node import Node
 from ctdbpy.servers.nfs import handover_client
 from ctdbpy.servers.nfs.client_names import host_of
 from ctdbpy.servers.nfs.handover import database, firewall, notices, sentinels
@@ -61,25 +61,25 @@ _RESTART: Final = "restart"
 _UNLOCK_TIMEOUT_S: Final = 5.0
 
 
-def run(event: ScriptEvent) -> None:
+def run(node: Node, arguments: Sequence[str]) -> None:
     """Run the hand-over and exit, unless one runs for this daemon.
 
     A restart has the arguments `_RESTART`, and the times of the failures before the last one.
     """
     log.start("nfs-handover")
-    home = handover_client.directory(configured.daemon_socket(event))
+    home = handover_client.directory(node.daemon_socket)
     with (
         suppress(BlockingIOError),
         checks.locked(home / "current", blocking=False) as current,
         checks.locked(home / "lock"),  # The process of the last daemon may still be releasing its state.
     ):
-        failures_s = _recent_failures(event)
+        failures_s = _recent_failures(arguments)
         if failures_s:
             _log.error("its process has ended unexpectedly")
         has_daemon = not failures_s or (home / "socket").exists()
         if has_daemon and len(failures_s) < _FAILURES_MAX:
             restarter = _start_restarter(failures_s)
-            _run_or_exit(event, home, partial(fcntl.flock, current, fcntl.LOCK_UN))
+            _run_or_exit(node, home, partial(fcntl.flock, current, fcntl.LOCK_UN))
             restarter.kill()
             restarter.wait()
         try:
@@ -90,11 +90,11 @@ def run(event: ScriptEvent) -> None:
         os._exit(0)
 
 
-def _recent_failures(event: ScriptEvent) -> list[float]:
-    if event.arguments[:1] != (_RESTART,):
+def _recent_failures(arguments: Sequence[str]) -> list[float]:
+    if _RESTART not in arguments[:1]:
         return []
     now_s = time.monotonic()
-    earlier_s = map(float, event.arguments[1:])
+    earlier_s = map(float, arguments[1:])
     return [each for each in (*earlier_s, now_s) if now_s - each < _FAILURES_WINDOW_S]
 
 
@@ -108,10 +108,10 @@ def _start_restarter(failures_s: list[float]) -> subprocess.Popen[bytes]:
     return subprocess.Popen(["sh", "-c", 'read -r _; exec "$@"', "sh", *argv], stdin=subprocess.PIPE)
 
 
-def _run_or_exit(event: ScriptEvent, home: Path, on_daemon_end: Callable[[], None]) -> None:
+def _run_or_exit(node: Node, home: Path, on_daemon_end: Callable[[], None]) -> None:
     """After an error the ports stay blocked, for the next process."""
     try:
-        HandoverProcess(event, home, on_daemon_end).run()
+        HandoverProcess(node, home, on_daemon_end).run()
     except Exception as error:
         _log.error("cannot go on: %s", error, exc_info=not isinstance(error, CtdbpyError))
         os._exit(1)
@@ -123,20 +123,20 @@ class HandoverProcess:
     on_daemon_end: lets the next daemon's process start.
     """
 
-    def __init__(self, event: ScriptEvent, home: Path, on_daemon_end: Callable[[], None]) -> None:
-        self._options = dict(event.environ)
-        self._event = event = replace(event, environ=self._options)
+    def __init__(self, node: Node, home: Path, on_daemon_end: Callable[[], None]) -> None:
+        self._options = dict(node.environ)
+        self._node = node = replace(node, environ=self._options)
         self._home = home
         self._on_daemon_end = on_daemon_end
-        self._socket = configured.daemon_socket(event)
+        self._socket = node.daemon_socket
         self._grace_file = GraceFile(self._socket)
         self._inputs: queue.SimpleQueue[inputs.Input | BaseException] = queue.SimpleQueue()
         self._post: Callable[[inputs.Input], None] = self._inputs.put
         self._must_read, self._must_lock = threading.Event(), threading.Event()
         self._database_lock = threading.Lock()
         self._link = DaemonLink(self._socket, self._post, self._must_read.set)
-        self._local = LocalServer(event, self._link, self._post)
-        self._firewall = firewall.Firewall(event, self._link, self._local)
+        self._local = LocalServer(node, self._link, self._post)
+        self._firewall = firewall.Firewall(node, self._link, self._local)
         self._sentinels = sentinels.Sentinels(self._sentinels_of)
         self._sentinel_roles: frozenset[tuple[str, int]] | None = frozenset()
         self._request_ids = itertools.count()
@@ -146,11 +146,11 @@ class HandoverProcess:
         self._is_idle = False
         self._machine = Handover(self._link.pnn, time.monotonic(), time.time_ns())
         # After an upgrade of the package, this has the helper of release 0.3 give up its sentinel locks.
-        (event.state / "nfs-reclaim" / "wanted").unlink(missing_ok=True)
+        (node.state / "nfs-reclaim" / "wanted").unlink(missing_ok=True)
 
     def run(self) -> None:
         """Step the machine until it exits. Raises what a thread has raised."""
-        relay, locker = StatusRelay(self._event), self._spawn(self._hold_sentinels)
+        relay, locker = StatusRelay(self._node), self._spawn(self._hold_sentinels)
         for source in (self._follow_daemon, self._follow_database, self._follow_clients, self._wake_waiters):
             self._spawn(source)
         for source in (self._local.watch, self._firewall.watch, self._accept_requests, relay.serve_forever):
@@ -164,7 +164,7 @@ class HandoverProcess:
 
     def _is_in_use(self) -> bool:
         """False after 60.nfs was disabled, or release 0.3 was installed, whose scripts do the work."""
-        is_enabled = time.monotonic() < self._asked_s + _UNUSED_S or self._event.is_enabled("60.nfs")
+        is_enabled = time.monotonic() < self._asked_s + _UNUSED_S or self._node.is_enabled("60.nfs")
         return is_enabled and os.path.exists(_PACKAGE_FILE)
 
     def _step(self) -> bool:
@@ -179,8 +179,8 @@ class HandoverProcess:
         self._is_idle = self._machine.is_idle
         if traits.is_forwarding != self._machine.state.traits.is_forwarding:
             self._must_read.set()  # Other records count now.
-        while self._event.warnings:
-            _log.warning("%s", self._event.warnings.pop(0))
+        while self._node.warnings:
+            _log.warning("%s", self._node.warnings.pop(0))
         for effect in found:
             match effect:
                 case effects.Log():
@@ -244,7 +244,7 @@ class HandoverProcess:
             case effects.RouteLocks():
                 self._firewall.route(job)
             case effects.Notify():
-                notices.send(self._event, job, local.lock_port, self._link.lock_connections)
+                notices.send(self._node, job, local.lock_port, self._link.lock_connections)
             case effects.Commit():
                 with self._database_lock:
                     records = database.commit(self._socket, job, is_forwarding=local.traits.is_forwarding)
@@ -297,7 +297,7 @@ class HandoverProcess:
         def may_grant() -> bool:
             return self._is_idle and self._machine.state.is_in_service
 
-        Waker(self._event, lambda: (self._local.server, self._local.lock_port), may_grant).serve_forever()
+        Waker(self._node, lambda: (self._local.server, self._local.lock_port), may_grant).serve_forever()
 
     def _sentinels_of(self, role: str) -> list[Sentinel]:
         return self._local.server.sentinels(role) if self._local.traits.release_timeout_s else []

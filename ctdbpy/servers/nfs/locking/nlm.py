@@ -15,7 +15,8 @@ from ctdbpy.errors import ServiceError
 from ctdbpy.net.rpc import oncrpc
 from ctdbpy.net.rpc.oncrpc import RpcService
 from ctdbpy.runtime.checks import tolerate_check_errors
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.event import Event
+from ctdbpy.runtime.node import Node
 from ctdbpy.servers.nfs import address_events, handover_client
 from ctdbpy.servers.nfs.locking import nlm_forwarding
 from ctdbpy.servers.nfs.locking.nlm_forwarding import LockRouting
@@ -25,34 +26,34 @@ from ctdbpy.servers.nfs.servers.selection import configured_server
 _PORT_TIMEOUT_S: Final = 2.0
 
 
-def run(event: ScriptEvent) -> None:
+def run(node: Node, event: Event) -> None:
     """Handle one event of 61.nlm-forward. Raises ServiceError."""
-    server = configured_server(event)
+    server = configured_server(node)
     ports = (server.lock_port, server.status_port)
     match event.name:
         case "init":
             nlm_forwarding.apply(LockRouting(0, {}, None, (), ports))
         case "startup":
-            handover_client.announce(event, handover_client.BEGIN_ROUTING)
+            handover_client.announce(node, handover_client.BEGIN_ROUTING)
         case "ipreallocated":  # from a site's copy of an older 61.nlm-forward
-            address_events.run(event)
+            address_events.run(node, event)
         case "shutdown":
-            handover_client.announce(event, handover_client.END_ROUTING)
+            handover_client.announce(node, handover_client.END_ROUTING)
             nlm_forwarding.shut_down(ports)
         case "monitor":
             _check_ports(server)
-            with tolerate_check_errors(event):
-                _check_routing(event, ports)
+            with tolerate_check_errors(node):
+                _check_routing(node, ports)
         case _:
             pass  # other events are ignored
 
 
-def _check_routing(event: ScriptEvent, ports: tuple[int, int]) -> None:
-    if found := handover_client.ask(event, handover_client.CHECK_ROUTING):
+def _check_routing(node: Node, ports: tuple[int, int]) -> None:
+    if found := handover_client.ask(node, handover_client.CHECK_ROUTING):
         nodes = {int(pnn): address for pnn, address in found["nodes"].items()}
         public, routed = tuple(found["public"]), tuple(found.get("routed", ()))
         routing = LockRouting(found["pnn"], nodes, found["lock_node"], public, ports, routed)
-        event.conditions.extend(nlm_forwarding.check_path(routing))
+        node.conditions.extend(nlm_forwarding.check_path(routing))
 
 
 def _check_ports(server: NfsServer) -> None:

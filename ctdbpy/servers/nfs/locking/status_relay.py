@@ -17,7 +17,7 @@ from typing import Final
 from ctdbpy.errors import ServiceError
 from ctdbpy.net.rpc import oncrpc
 from ctdbpy.net.rpc.oncrpc import RpcService
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
 from ctdbpy.servers.nfs.servers.base import LOCALHOST, NLM_SM_NOTIFY
 from ctdbpy.servers.nfs.servers.ganesha import Ganesha
 from ctdbpy.servers.nfs.servers.selection import configured_server
@@ -34,8 +34,8 @@ _RELAYED_CALL: Final = (0, 2, oncrpc.LOCK_MANAGER, 4, NLM_SM_NOTIFY)
 class StatusRelay:
     """Listens on one UDP port of the loopback interface, which no other host can reach."""
 
-    def __init__(self, event: ScriptEvent) -> None:
-        self._event = event
+    def __init__(self, node: Node) -> None:
+        self._node = node
         self._socket = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
         self._socket.bind((LOCALHOST, 0))
         self._socket.settimeout(_REGISTER_INTERVAL_S)
@@ -55,7 +55,7 @@ class StatusRelay:
 
     def register(self) -> None:
         """Register this port at the port mapper, if the lock manager runs and has no UDP port itself."""
-        server = configured_server(self._event)
+        server = configured_server(self._node)
         if server.serves_udp:
             return
         service = RpcService("the lock manager", oncrpc.LOCK_MANAGER, 4)
@@ -77,5 +77,5 @@ class StatusRelay:
         for _ in ("credential", "verifier"):
             call.uint()
             call.opaque()
-        Ganesha(self._event).notify_lock_manager(call.rest())
+        Ganesha(self._node).notify_lock_manager(call.rest())
         self._socket.sendto(oncrpc.encode_empty_reply(xid), sender)

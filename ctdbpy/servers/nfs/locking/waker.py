@@ -26,7 +26,7 @@ from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Condition
 from ctdbpy.errors import CtdbpyError
 from ctdbpy.net.rpc import oncrpc
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
 from ctdbpy.runtime.state import StateFile
 from ctdbpy.servers.nfs.locking import waiters
 from ctdbpy.servers.nfs.locking.capture import Capture
@@ -64,9 +64,9 @@ class Waker:
     """
 
     def __init__(
-        self, event: ScriptEvent, server: Callable[[], tuple[NfsServer, int]], may_grant: Callable[[], bool]
+        self, node: Node, server: Callable[[], tuple[NfsServer, int]], may_grant: Callable[[], bool]
     ) -> None:
-        self._event = event
+        self._node = node
         self._server = server
         self._may_grant = may_grant
         self._followed: tuple[NfsServer, int] | None = None
@@ -91,7 +91,7 @@ class Waker:
             return
         for message in self._capture.read(_PACKETS_MAX):
             self._waiters.note(message, now_s)
-        if held := _HELD.read(self._event):
+        if held := _HELD.read(self._node):
             self._unlock(bytes.fromhex(held))
         for waiter in self._waiters.take_due(now_s, _WAKES_MAX):
             if self._may_grant():
@@ -123,26 +123,26 @@ class Waker:
             if not self._wake(waiter):
                 return
         except oncrpc.RpcRefusedError:
-            _REFUSED_S.write(self._event, now_s)
+            _REFUSED_S.write(self._node, now_s)
         self._waiters.forget(waiter)
 
     def _wake(self, waiter: Waiter) -> bool:
         """Lock and unlock: the server ignores an unlock alone. Returns False in a grace period."""
         lock = _lock_of(waiter)
-        _HELD.write(self._event, lock.hex())
+        _HELD.write(self._node, lock.hex())
         waiting, without_reclaim = uint(True) + uint(waiter.is_exclusive), uint(False) + uint(_OWN_STATE)
         status = self._call(waiters.NM_LOCK, waiting + lock + without_reclaim).uint()
         if status in (GRANTED, BLOCKED):
             self._unlock(lock)
         else:
-            _HELD.delete(self._event)
+            _HELD.delete(self._node)
         return status != GRACE
 
     def _unlock(self, lock: bytes) -> None:
         """The server accepts this in a grace period, too. After an error, the next step repeats it."""
         with suppress(oncrpc.RpcRefusedError):  # The export has refused the lock, or is gone with its locks.
             self._call(waiters.UNLOCK, lock)
-        _HELD.delete(self._event)
+        _HELD.delete(self._node)
 
     def _call(self, procedure: int, arguments: bytes) -> XdrReader:
         if self._connection is None:
@@ -161,9 +161,9 @@ class Waker:
         self._connection = None
 
 
-def conditions(event: ScriptEvent) -> list[Condition]:
+def conditions(node: Node) -> list[Condition]:
     """Report that a client waits in an export that does not admit the waker."""
-    refused_s = _REFUSED_S.read(event)
+    refused_s = _REFUSED_S.read(node)
     if refused_s is None or time.monotonic() - refused_s > _REPORT_S:
         return []
     condition = codes.NFS_WAITERS_SLEEP(

@@ -16,7 +16,7 @@ from ctdbpy.errors import ServiceError
 from ctdbpy.host.files.atomic import replace_file, rewrite_file
 from ctdbpy.net.rpc import oncrpc
 from ctdbpy.runtime import commands, service_control
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
 from ctdbpy.runtime.service_control import Daemon
 from ctdbpy.servers.facts.locations import Share
 from ctdbpy.servers.facts.nfs_servers import ConfiguredExport
@@ -80,11 +80,11 @@ class Holder(TypedDict):
 class NfsServer(ABC):
     """One NFS server on this node, with its helpers (rpcbind, rpc.statd)."""
 
-    def __init__(self, event: ScriptEvent) -> None:
-        self.event = event
-        self.etc = Path(event.option("CTDB_SYS_ETCDIR", "/etc"))
-        self._lock_port = event.option_int("CTDB_NFS_LOCK_PORT", 599, minimum=1, maximum=65535)
-        self.status_port = event.option_int("CTDB_NFS_STATUS_PORT", 595, minimum=1, maximum=65535)
+    def __init__(self, node: Node) -> None:
+        self.node = node
+        self.etc = Path(node.option("CTDB_SYS_ETCDIR", "/etc"))
+        self._lock_port = node.option_int("CTDB_NFS_LOCK_PORT", 599, minimum=1, maximum=65535)
+        self.status_port = node.option_int("CTDB_NFS_STATUS_PORT", 595, minimum=1, maximum=65535)
         self._statd_cwd: Path | None = None
         self._restarted: set[str] = set()
 
@@ -92,7 +92,7 @@ class NfsServer(ABC):
     def _statd(self) -> Daemon:
         command = ["rpc.statd", "--no-notify", "--port", str(self.status_port)]
         command += ["--state-directory-path", str(self._statd_state)]
-        callout = self.event.base / "statd-callout"
+        callout = self.node.base / "statd-callout"
         if callout.exists():
             command += ["--ha-callout", str(callout)]
         return Daemon(("rpc-statd", "nfs-statd"), tuple(command), "rpc.statd")
@@ -101,7 +101,7 @@ class NfsServer(ABC):
     def _statd_state(self) -> Path:
         """A server that an older release has started keeps its lists where they are, until `start`."""
         default = _STATD_DIR if _STATD_DIR.exists() else _OLD_STATD_DIR
-        return Path(self.event.option("CTDB_NFS_STATD_DIR") or default)
+        return Path(self.node.option("CTDB_NFS_STATD_DIR") or default)
 
     @property
     def lock_port(self) -> int:
@@ -122,24 +122,24 @@ class NfsServer(ABC):
 
     def start_helpers(self) -> None:
         """Start all but the server itself. Raises ServiceError."""
-        if not service_control.is_running(self.event, _RPCBIND):
-            service_control.start(self.event, _RPCBIND)
-        if not self.event.option("CTDB_NFS_STATD_DIR"):
+        if not service_control.is_running(self.node, _RPCBIND):
+            service_control.start(self.node, _RPCBIND)
+        if not self.node.option("CTDB_NFS_STATD_DIR"):
             _create_statd_directory()
         _clear_statd_lists(self._statd_state)
-        service_control.restart(self.event, self._statd)
-        if not self.event.option("CTDB_NFS_STATD_DIR") and service_control.is_systemd(self.event):
+        service_control.restart(self.node, self._statd)
+        if not self.node.option("CTDB_NFS_STATD_DIR") and service_control.is_systemd(self.node):
             self._prepare_statd_unit()
 
     def _prepare_statd_unit(self) -> None:
         """A systemd unit has a directory of its own, which only the running process shows."""
         directory = self.statd_directory()
         if _clear_statd_lists(directory):
-            service_control.restart(self.event, self._statd)
+            service_control.restart(self.node, self._statd)
         try:
             memory_lists.mount(directory / "sm")
         except (ServiceError, OSError) as error:
-            self.event.warnings.append(f"{error}; NFSv3 clients get no locks while '{directory}' is full")
+            self.node.warnings.append(f"{error}; NFSv3 clients get no locks while '{directory}' is full")
 
     def stop(self) -> None:
         """Stop the server and rpc.statd.
@@ -147,7 +147,7 @@ class NfsServer(ABC):
         The port mapper stays, as it may have other users. Raises ServiceError.
         """
         self.stop_nfs()
-        service_control.stop(self.event, self._statd)
+        service_control.stop(self.node, self._statd)
         memory_lists.unmount()
 
     def restart(self, service: str) -> None:
@@ -157,12 +157,12 @@ class NfsServer(ABC):
             return  # It was restarted for another of its services.
         self._restarted.add(part)
         if part == "portmapper":
-            service_control.restart(self.event, _RPCBIND)
+            service_control.restart(self.node, _RPCBIND)
         elif part == "status":
             # Its lists stay, so it keeps monitoring the same clients.
-            service_control.restart(self.event, self._statd)
+            service_control.restart(self.node, self._statd)
         elif part == "rquotad":
-            service_control.restart(self.event, _RQUOTAD)
+            service_control.restart(self.node, _RQUOTAD)
             if not service_control.processes(_RQUOTAD):
                 # Debian's unit starts it only if /etc/fstab has quotas, and cluster file systems are not in
                 # there.
@@ -180,8 +180,8 @@ class NfsServer(ABC):
         except (oncrpc.RpcTimeoutError, oncrpc.RpcRefusedError):
             pass  # It runs, and may be waiting for its callout.
         except ServiceError as error:
-            self.event.warnings.append(f"{error}; status is restarted")
-            service_control.restart(self.event, self._statd)
+            self.node.warnings.append(f"{error}; status is restarted")
+            service_control.restart(self.node, self._statd)
 
     def wait_for_status_monitor(self) -> None:
         """Wait until rpc.statd has no more calls of the lock manager to answer, or until a timeout.
@@ -204,7 +204,7 @@ class NfsServer(ABC):
         return False
 
     def _restart_nfs(self) -> None:
-        if not mount_guard.is_stopped(self.event, "nfs"):
+        if not mount_guard.is_stopped(self.node, "nfs"):
             self.stop_nfs()
             self.start_nfs()
 
@@ -272,12 +272,12 @@ class NfsServer(ABC):
 
     def start_nfs(self) -> None:
         """Start the server, once no client can reach it too early."""
-        handover_client.announce(self.event, "start")
+        handover_client.announce(self.node, "start")
         self._start_nfs()
 
     def stop_nfs(self) -> None:
         """Stop the server, once no other node can grant its clients' locks."""
-        handover_client.announce(self.event, "stop")
+        handover_client.announce(self.node, "stop")
         self._stop_nfs()
 
     def kill_nfs(self) -> None:
@@ -309,7 +309,7 @@ class NfsServer(ABC):
         """A sentinel for each session of a file system in which it holds locks. May hang."""
         from ctdbpy.servers.nfs.sentinel_locks import on_mounts
 
-        if mount_guard.is_stopped(self.event, "nfs"):
+        if mount_guard.is_stopped(self.node, "nfs"):
             raise ServiceError("a file system is not mounted")
         writable = {share.directory for share in self.exports() if share.is_writable}
         return on_mounts(writable - self.unmounted_exports(), role)
@@ -357,10 +357,10 @@ class NfsServer(ABC):
     def unmounted_exports(self) -> set[str]:
         """The directories that it must not serve now. If they are unknown, `mount_guard` stops it."""
         with suppress(ServiceError):
-            if not self.event.option_bool(SKIP_OPTION, default=False):
+            if not self.node.option_bool(SKIP_OPTION, default=False):
                 memory = expected_mounts.REMEMBERED.of("nfs")
                 found = expected_mounts.find_unmounted_paths(
-                    self.event, memory, DIRECTORY_LABEL, lambda: [each.directory for each in self.exports()]
+                    self.node, memory, DIRECTORY_LABEL, lambda: [each.directory for each in self.exports()]
                 )
                 return set(found)
         return set()

@@ -20,7 +20,7 @@ from ctdbpy.host.files.atomic import rewrite_file
 from ctdbpy.net.rpc import oncrpc
 from ctdbpy.net.rpc.oncrpc import RpcService
 from ctdbpy.runtime import addresses, commands, service_control
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
 from ctdbpy.runtime.service_control import Daemon
 from ctdbpy.runtime.state import StateFile
 from ctdbpy.servers.facts.locations import Share
@@ -85,11 +85,11 @@ class Ganesha(NfsServer):
     has_online_grace = True
     holds_file_systems = True
 
-    def __init__(self, event: ScriptEvent) -> None:
-        super().__init__(event)
-        self.config_file = Path(event.option("CTDB_GANESHA_CONF", "/etc/ganesha/ganesha.conf"))
+    def __init__(self, node: Node) -> None:
+        super().__init__(node)
+        self.config_file = Path(node.option("CTDB_GANESHA_CONF", "/etc/ganesha/ganesha.conf"))
         self._exports_file = self.config_file.with_name("ctdbpy-exports.conf")
-        log = event.option("CTDB_GANESHA_LOG", "/var/log/ganesha/ganesha.log")
+        log = node.option("CTDB_GANESHA_LOG", "/var/log/ganesha/ganesha.log")
         pid_file = Path("/run/ganesha.pid")
         # NFS-Ganesha's default epoch is the second of its start. Two nodes that start in the same second
         # would have the same epoch, and each would mistake the other's clients for its own.
@@ -101,16 +101,16 @@ class Ganesha(NfsServer):
     def _start_nfs(self) -> None:
         self._log.parent.mkdir(parents=True, exist_ok=True)
         if self._is_a_port_taken():
-            self.event.warnings.append("a port of NFS-Ganesha is in use at 127.0.0.1; rpc.statd is restarted")
-            service_control.restart(self.event, self._statd)
+            self.node.warnings.append("a port of NFS-Ganesha is in use at 127.0.0.1; rpc.statd is restarted")
+            service_control.restart(self.node, self._statd)
         with suppress(ServiceError, OSError):
             if self._client_list:
                 self._client_list.prepare()
         unmounted = self.unmounted_exports()
         if unmounted:
             self._check_removable(unmounted)
-        _RESTART_DUE.delete(self.event)
-        service_control.start(self.event, self.daemon)
+        _RESTART_DUE.delete(self.node)
+        service_control.start(self.node, self.daemon)
         try:
             self.close_exports(unmounted)
         except ServiceError:
@@ -140,14 +140,14 @@ class Ganesha(NfsServer):
         return False
 
     def _stop_nfs(self) -> None:
-        service_control.stop(self.event, self.daemon)
+        service_control.stop(self.node, self.daemon)
 
     def kill_nfs(self) -> None:
-        service_control.kill(self.event, self.daemon)
+        service_control.kill(self.node, self.daemon)
 
     @property
     def lock_port(self) -> int:
-        if not self.event.option("CTDB_NFS_LOCK_PORT"):
+        if not self.node.option("CTDB_NFS_LOCK_PORT"):
             with suppress(ServiceError, ValueError):
                 return int(self.configuration().value("NLM_Port")) or super().lock_port
         return super().lock_port
@@ -322,7 +322,7 @@ class Ganesha(NfsServer):
     def configuration_warnings(self) -> list[Condition]:
         configuration = self.configuration()
         return [
-            *ganesha_risks.of_settings(configuration, is_forwarding=is_forwarding(self.event)),
+            *ganesha_risks.of_settings(configuration, is_forwarding=is_forwarding(self.node)),
             *ganesha_risks.of_release(configuration, self.major_version),
         ]
 
@@ -351,7 +351,7 @@ class Ganesha(NfsServer):
                     raise ServiceError("cannot begin grace periods: NFS-Ganesha does not listen on D-Bus")
         except ServiceError:
             # If it does not run, the checks of its RPC services report that, and count the failures.
-            if service_control.is_running(self.event, self.daemon):
+            if service_control.is_running(self.node, self.daemon):
                 raise
 
     def drop_locks(self, clients: list[str]) -> None:
@@ -497,7 +497,7 @@ class Ganesha(NfsServer):
         cache_block = by_hand.turn_directory_cache_off()
         old, new = base.read_optional(self._exports_file), self._format(exports) + cache_block
         if old != new and ganesha_exports.needs_restart(f"{by_hand.text}\n{old}", f"{by_hand.text}\n{new}"):
-            _RESTART_DUE.write(self.event, True)
+            _RESTART_DUE.write(self.node, True)
         base.write_if_changed(self._exports_file, new)
         if not self.configuration().includes(self._exports_file):
             include = f'\n%include "{self._exports_file}"\n'.encode()
@@ -520,16 +520,16 @@ class Ganesha(NfsServer):
     def _format(self, exports: list[Export]) -> str:
         # A running server keeps the default of `with_port_default` after it has left the file.
         is_by_hand = self.configuration_by_hand().has_export_settings
-        addresses = _ADDRESSES.read(self.event) or {}
+        addresses = _ADDRESSES.read(self.node) or {}
         return ganesha_exports.format_blocks(exports, addresses, default_port=None if is_by_hand else False)
 
     def _resolve_names(self, exports: list[Export]) -> None:
         """Resolve a name once, as the server does with those that it can parse."""
-        known = _ADDRESSES.read(self.event) or {}
+        known = _ADDRESSES.read(self.node) or {}
         names = {name for each in exports for name in ganesha_exports.unparsable_names(each)}
         addresses = {name: known.get(name) or host_names.resolve(name) for name in names}
         if addresses != known:
-            _ADDRESSES.write(self.event, addresses)
+            _ADDRESSES.write(self.node, addresses)
 
     def _needs_port_default(self, exports: list[Export]) -> bool:
         """See `with_port_default`. What was configured by hand is left to `nfs.downgrade`."""
@@ -549,7 +549,7 @@ class Ganesha(NfsServer):
             if not_displayed := by_id.keys() - found.keys():
                 for number in not_displayed - bus.export_ids():
                     found[number] = f"the server does not have it; see '{self._log}'"
-        addresses = _ADDRESSES.read(self.event) or {}
+        addresses = _ADDRESSES.read(self.node) or {}
         for number, export in by_id.items():
             for name in ganesha_exports.unparsable_names(export):
                 if not addresses.get(name):
@@ -576,7 +576,7 @@ class Ganesha(NfsServer):
         return unsafe
 
     def update_exports(self, exports: list[Export], changed: dict[int, str]) -> dict[str, str]:
-        if _RESTART_DUE.exists(self.event):
+        if _RESTART_DUE.exists(self.node):
             try:
                 self._restart_for_exports()
             except ServiceError as error:
@@ -611,7 +611,7 @@ class Ganesha(NfsServer):
 
     def _restart_for_exports(self) -> None:
         """Its clients wait, and reclaim their locks. Raises ServiceError."""
-        self.event.warnings.append("NFS-Ganesha is restarted: an export above others has come or gone")
+        self.node.warnings.append("NFS-Ganesha is restarted: an export above others has come or gone")
         self._restart_nfs()
         with GaneshaBus(base.COMMAND_TIMEOUT_S) as bus:
             if self._wait_for_export_ids(bus) is None:

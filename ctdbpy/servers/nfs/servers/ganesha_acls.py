@@ -70,14 +70,14 @@ def check(server: Ganesha, exports: list[Export]) -> list[Condition]:
             complete(path)
         return find_misread(path, affected[path], _NAMES_MAX // len(affected))
 
-    directory = server.event.state_dir("export-acls")
+    directory = server.node.state_dir("export-acls")
     with suppress(TimeoutError):
         results = probe_in_child(list(affected), probe, state=directory, timeout_s=_TIMEOUT_S)
         pairs = zip(affected, results, strict=True)
-        _MISREAD.write(server.event, {path: each for path, each in pairs if isinstance(each, str)})
+        _MISREAD.write(server.node, {path: each for path, each in pairs if isinstance(each, str)})
     return [
         describe(affected[path], fsals[path], path, example)
-        for path, example in (_MISREAD.read(server.event) or {}).items()
+        for path, example in (_MISREAD.read(server.node) or {}).items()
         if example and path in affected
     ][:_REPORTED_MAX]
 

@@ -24,7 +24,7 @@ def record(server: Ganesha) -> None:
     configuration = server.configuration()
     caches = configuration.caches_directories or configuration.cache_fixes()
     if caches and (process := server.incarnation()):
-        _CACHING_PROCESS.write(server.event, process)
+        _CACHING_PROCESS.write(server.node, process)
 
 
 def conditions(server: Ganesha) -> list[Condition]:
@@ -32,7 +32,7 @@ def conditions(server: Ganesha) -> list[Condition]:
     configuration = server.configuration()
     if fixes := configuration.cache_fixes():
         return [codes.NFS_CACHE_ON(settings=" and ".join(fixes))]
-    process = _CACHING_PROCESS.read(server.event)
+    process = _CACHING_PROCESS.read(server.node)
     if process and not configuration.caches_directories and process == server.incarnation():
         return [codes.NFS_CACHE_NEEDS_RESTART()]
     return []

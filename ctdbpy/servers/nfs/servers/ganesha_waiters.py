@@ -42,7 +42,7 @@ def configure(server: Ganesha) -> None:
     if not _queues(server) or not _has_setting(server):
         return
     if process := server.incarnation():
-        _QUEUEING_PROCESS.write(server.event, process)
+        _QUEUEING_PROCESS.write(server.node, process)
     configuration = server.configuration()
     has_managed_exports = configuration.describe_exports() != server.exports_by_hand()
     if has_managed_exports and not configuration.value(_NAME):
@@ -62,7 +62,7 @@ def configuration_warnings(server: Ganesha) -> list[Condition]:
 
 def conditions(server: Ganesha) -> list[Condition]:
     """The restart that the setting still needs. Raises ServiceError."""
-    process = _QUEUEING_PROCESS.read(server.event)
+    process = _QUEUEING_PROCESS.read(server.node)
     if process and not _queues(server) and process == server.incarnation():
         problem = f"until NFS-Ganesha is restarted, {_LATE}"
         return [codes.NFS_WAITERS_SLEEP(version=4, problem=problem, fix=_RESTART)]

@@ -18,7 +18,7 @@ from ctdbpy.config.schema import mounts
 from ctdbpy.errors import InvalidArgument, ServiceError
 from ctdbpy.programs import ProgramResult
 from ctdbpy.runtime import checks, commands, service_control
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
 from ctdbpy.runtime.service_control import Daemon
 from ctdbpy.runtime.state import Lifetime, StateFile
 from ctdbpy.servers.facts.locations import Share
@@ -72,18 +72,18 @@ class KernelServer(NfsServer):
     _VERSIONS: Final = Path("/proc/fs/nfsd/versions")
     _SETTINGS: Final = Path("/proc/sys/fs/nfs")
 
-    def __init__(self, event: ScriptEvent) -> None:
-        super().__init__(event)
-        self._threads = str(event.option_int("CTDB_NFS_THREADS", 8, minimum=1, maximum=10000))
+    def __init__(self, node: Node) -> None:
+        super().__init__(node)
+        self._threads = str(node.option_int("CTDB_NFS_THREADS", 8, minimum=1, maximum=10000))
         self._exports_file = self.etc / "exports.d" / "ctdbpy.exports"
-        self.mount_port = event.option_int("CTDB_NFS_MOUNT_PORT", 597, minimum=1, maximum=65535)
+        self.mount_port = node.option_int("CTDB_NFS_MOUNT_PORT", 597, minimum=1, maximum=65535)
         # The systemd unit runs exportfs and rpc.mountd as well. The server's threads belong to the kernel.
         self._unit = Daemon(("nfs-kernel-server", "nfs-server"), ("rpc.nfsd", self._threads), "nfsd")
         self._mountd = Daemon(("nfs-mountd",), ("rpc.mountd", "--port", str(self.mount_port)), "rpc.mountd")
 
     def _start_nfs(self) -> None:
         with self._locked():
-            _RUNNING.delete(self.event)
+            _RUNNING.delete(self.node)
             self._start_threads()
             self._record_incarnation("")
 
@@ -93,11 +93,11 @@ class KernelServer(NfsServer):
             commands.run(["modprobe", "lockd"], timeout_s=COMMAND_TIMEOUT_S)
         ports = [f"fs.nfs.{name}={self.lock_port}" for name in ("nlm_tcpport", "nlm_udpport")]
         commands.run(["sysctl", "-q", "-w", *ports], timeout_s=COMMAND_TIMEOUT_S)
-        if not service_control.is_systemd(self.event):
+        if not service_control.is_systemd(self.node):
             # exportfs fails for a directory that is missing, but exports the others.
             self._reload(check=not self.unmounted_exports())
-            service_control.restart(self.event, self._mountd)
-        service_control.start(self.event, self._unit)
+            service_control.restart(self.node, self._mountd)
+        service_control.start(self.node, self._unit)
         self.close_exports(self.unmounted_exports())
 
     def _reload(self, *, check: bool) -> ProgramResult:
@@ -109,14 +109,14 @@ class KernelServer(NfsServer):
     def _stop_nfs(self) -> None:
         with self._locked():
             self._stop_threads()
-            _RUNNING.delete(self.event)
+            _RUNNING.delete(self.node)
 
     def _stop_threads(self) -> None:
-        if service_control.is_systemd(self.event):
-            service_control.stop(self.event, self._unit)
+        if service_control.is_systemd(self.node):
+            service_control.stop(self.node, self._unit)
             return
         commands.run(["rpc.nfsd", "0"], timeout_s=COMMAND_TIMEOUT_S)
-        service_control.stop(self.event, self._mountd)
+        service_control.stop(self.node, self._mountd)
 
     def begin_grace(self, clients: Collection[str]) -> None:
         """The incarnation stays, because the hand-over knows that this drops all locks."""
@@ -124,8 +124,8 @@ class KernelServer(NfsServer):
             if not (incarnation := self._recorded_incarnation()):
                 return
             self._stop_threads()
-            if is_stopped(self.event, "nfs"):  # It would export a bare mount point.
-                _RUNNING.delete(self.event)
+            if is_stopped(self.node, "nfs"):  # It would export a bare mount point.
+                _RUNNING.delete(self.node)
                 return
             self._start_threads()
             self._record_incarnation(incarnation)
@@ -336,7 +336,7 @@ class KernelServer(NfsServer):
         start = Path("/proc/uptime").read_text(encoding="ascii").split()[0]
         pid = service_control.main_process(_LOCKD) or service_control.main_process(self._unit)
         thread = service_control.identify(pid) if pid else ""
-        _RUNNING.write(self.event, _Running(kept or f"{_boot_id()} {start}", thread))
+        _RUNNING.write(self.node, _Running(kept or f"{_boot_id()} {start}", thread))
 
     def _recorded_incarnation(self) -> str:
         """Empty if the kernel thread of the record has ended."""
@@ -346,11 +346,11 @@ class KernelServer(NfsServer):
         return record.incarnation
 
     def _read_record(self) -> _Running:
-        record = _RUNNING.read(self.event)
+        record = _RUNNING.read(self.node)
         return record if record and record.incarnation.startswith(_boot_id()) else _Running("")
 
     def _locked(self, *, blocking: bool = True) -> AbstractContextManager[int]:
-        return checks.locked(self.event.state_dir("lasting") / "nfsd.lock", blocking=blocking)
+        return checks.locked(self.node.state_dir("lasting") / "nfsd.lock", blocking=blocking)
 
 
 def _boot_id() -> str:

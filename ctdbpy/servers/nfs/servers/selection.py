@@ -7,7 +7,7 @@ import shutil
 from pathlib import Path
 from typing import Final
 
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
 from ctdbpy.servers.nfs.servers.base import NfsServer
 from ctdbpy.servers.nfs.servers.ganesha import Ganesha
 from ctdbpy.servers.nfs.servers.kernel import KernelServer
@@ -16,23 +16,23 @@ from ctdbpy.servers.nfs.servers.kernel import KernelServer
 _CALLOUTS: Final = ("", "nfs-linux-kernel-callout", "nfs-ganesha-callout")
 
 
-def configured_server(event: ScriptEvent) -> NfsServer:
+def configured_server(node: Node) -> NfsServer:
     """The server that the options select, or else the one that is installed. Raises ServiceError."""
-    kind = event.option("CTDB_NFS_SERVER")
+    kind = node.option("CTDB_NFS_SERVER")
     if not kind:
         # Configurations made for upstream's scripts choose the server by the name of its callout.
-        callout = event.option("CTDB_NFS_CALLOUT")
+        callout = node.option("CTDB_NFS_CALLOUT")
         is_the_only = not callout and not shutil.which("exportfs") and shutil.which("ganesha.nfsd")
         kind = "ganesha" if "ganesha" in callout or is_the_only else "kernel"
     if kind == "ganesha":
-        return Ganesha(event)
+        return Ganesha(node)
     if kind == "kernel":
-        return KernelServer(event)
-    raise event.option_error("CTDB_NFS_SERVER", "it must be 'kernel' or 'ganesha'")
+        return KernelServer(node)
+    raise node.option_error("CTDB_NFS_SERVER", "it must be 'kernel' or 'ganesha'")
 
 
-def custom_callout(event: ScriptEvent) -> str:
+def custom_callout(node: Node) -> str:
     """The administrator's own callout, which is not run; empty if there is none."""
-    callout = event.option("CTDB_NFS_CALLOUT")
-    is_known = event.option("CTDB_NFS_SERVER") or Path(callout).name in _CALLOUTS
+    callout = node.option("CTDB_NFS_CALLOUT")
+    is_known = node.option("CTDB_NFS_SERVER") or Path(callout).name in _CALLOUTS
     return "" if is_known else callout

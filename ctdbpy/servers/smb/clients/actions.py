@@ -8,15 +8,14 @@ from collections import Counter
 from contextlib import closing, suppress
 from typing import Final, NotRequired, TypedDict
 
-from ctdbpy.client.connection import Connection, TimeUp
+from ctdbpy.client.connection import TimeUp
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.errors import ServiceError
 from ctdbpy.host.ip import connections
 from ctdbpy.host.ip.announcements import format_address
 from ctdbpy.host.ip.netlink import Netlink
 from ctdbpy.runtime import addresses, configured
-from ctdbpy.runtime.actions import action
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
 from ctdbpy.servers.api import api_server
 from ctdbpy.servers.smb import configuration_cache
 from ctdbpy.servers.smb.clients import descriptors, holders, hot_files, locking, open_files, traffic
@@ -113,15 +112,14 @@ class CloseResult(TypedDict):
     exited: list[str]
 
 
-@action("clients.connections", script="00.ctdb", needs_trust=False)
-def list_connections(event: ScriptEvent) -> list[ClientRow]:
+def list_connections(node: Node) -> list[ClientRow]:
     """Connections from other hosts to this node's file services, or to any port of a public address.
 
     The web UI's are left out: a browser that shows this list would fill it.
     """
-    public, local = set(addresses.public(event)), addresses.local()
+    public, local = set(addresses.public(node)), addresses.local()
     with closing(Netlink(connections.FAMILY)) as netlink:
-        ports = connections.listening_ports(netlink) - api_server.own_ports(event)
+        ports = connections.listening_ports(netlink) - api_server.own_ports(node)
 
     def read() -> list[connections.TcpSocket]:
         return [
@@ -149,8 +147,7 @@ def list_connections(event: ScriptEvent) -> list[ClientRow]:
     ]
 
 
-@action("clients.sessions", script="50.samba", needs_trust=False)
-def list_sessions(_event: ScriptEvent) -> list[SessionRow]:
+def list_sessions(_node: Node) -> list[SessionRow]:
     """The SMB sessions of all nodes."""
     return [
         SessionRow(
@@ -168,9 +165,8 @@ def list_sessions(_event: ScriptEvent) -> list[SessionRow]:
     ]
 
 
-@action("clients.files", script="50.samba", needs_trust=False)
 def list_files(
-    _event: ScriptEvent,
+    _node: Node,
     *,
     path: str,
     is_part: bool,
@@ -206,40 +202,35 @@ def list_files(
     )
 
 
-@action("clients.holding_processes", script="50.samba", needs_trust=False)
-def list_holding_processes(event: ScriptEvent) -> list[int]:
+def list_holding_processes(node: Node) -> list[int]:
     """The pids of this node's smbds whose clients would lose something. The daemon asks before a failback."""
-    handles, doubtful = _holding_handles(event, SmbStatus(_FAILBACK_TIMEOUT_S))
+    handles, doubtful = _holding_handles(node, SmbStatus(_FAILBACK_TIMEOUT_S))
     return sorted({each.pid for each in handles} | doubtful)
 
 
-@action("clients.busy_processes", script="50.samba", needs_trust=False)
-def list_busy_processes(event: ScriptEvent) -> list[int]:
+def list_busy_processes(node: Node) -> list[int]:
     """The pids of this node's smbds that have open files. The daemon asks before it resets kept clients."""
     pids = open_files.smbd_pids()
-    return sorted(_open_files(event, pids, SmbStatus()).busy_pids()) if pids else []
+    return sorted(_open_files(node, pids, SmbStatus()).busy_pids()) if pids else []
 
 
-@action("clients.open_files", script="50.samba", needs_trust=False)
-def list_open_files(event: ScriptEvent, *, limit: int) -> HolderRows:
+def list_open_files(node: Node, *, limit: int) -> HolderRows:
     """The handles on this node that a drain waits for. Some may hold nothing."""
     pids, status = open_files.smbd_pids(), SmbStatus()
-    handles = _open_files(event, pids, status).handles() if pids else []
+    handles = _open_files(node, pids, status).handles() if pids else []
     return _to_holder_rows(status, handles, _read_targets(), "", limit)
 
 
-@action("clients.holders", script="50.samba", needs_trust=False)
-def list_holders(event: ScriptEvent, *, address: str, limit: int) -> HolderRows:
+def list_holders(node: Node, *, address: str, limit: int) -> HolderRows:
     """The handles on this node that would lose something; with an address, those of its clients."""
     targets = _read_targets()
     if address and not any(address in each for each in targets.values()):
         return HolderRows(rows=[], total=0)
     status = SmbStatus()
-    return _to_holder_rows(status, _holding_handles(event, status)[0], targets, address, limit)
+    return _to_holder_rows(status, _holding_handles(node, status)[0], targets, address, limit)
 
 
-@action("clients.close", script="50.samba")
-def close_handles(event: ScriptEvent, *, path: str, handles: list[str]) -> CloseResult:
+def close_handles(node: Node, *, path: str, handles: list[str]) -> CloseResult:
     """Close these handles of a file or of its streams, on any node, and wait until they are gone."""
     status = SmbStatus()
 
@@ -249,7 +240,7 @@ def close_handles(event: ScriptEvent, *, path: str, handles: list[str]) -> Close
     before = read_opens()
     targets = [each for each in before if each.handle in handles and each.process in status.sessions]
     paths = {each.path for each in targets}
-    with _connect(event) as daemon:
+    with node.connect(timeout_s=10.0) as daemon:
         messages = {
             message
             for record in daemon.traverse(db_id_of(locking.DATABASE))
@@ -278,22 +269,17 @@ def close_handles(event: ScriptEvent, *, path: str, handles: list[str]) -> Close
     )
 
 
-@action("clients.paths", script="00.ctdb", needs_trust=False)
-def read_paths(event: ScriptEvent, *, keys: list[str]) -> dict[str, str]:
+def read_paths(node: Node, *, keys: list[str]) -> dict[str, str]:
     """See `hot_files.read_paths`."""
-    with _connect(event) as daemon:
+    with node.connect(timeout_s=10.0) as daemon:
         return hot_files.read_paths(daemon, keys)
 
 
-def _connect(event: ScriptEvent) -> Connection:
-    return Connection(configured.daemon_socket(event), timeout_s=10.0)
-
-
-def _holding_handles(event: ScriptEvent, status: SmbStatus) -> tuple[list[SmbOpen], set[int]]:
+def _holding_handles(node: Node, status: SmbStatus) -> tuple[list[SmbOpen], set[int]]:
     """This node's handles that would lose something, and the pids that may have such a handle unlisted."""
-    with _connect(event) as daemon:
+    with node.connect(timeout_s=10.0) as daemon:
         pnn = daemon.pnn
-    configuration = configuration_cache.load(event)
+    configuration = configuration_cache.load(node)
     directories = [each.directory for each in configuration.shares()] if configuration else []
     before = descriptors.read(directories)
     handles: dict[tuple[str, str], SmbOpen] = {}
@@ -311,14 +297,14 @@ def _holding_handles(event: ScriptEvent, status: SmbStatus) -> tuple[list[SmbOpe
     return [each for each in handles.values() if holders.held_by(each)], doubtful
 
 
-def _open_files(event: ScriptEvent, pids: list[int], status: SmbStatus) -> open_files.OpenFiles:
+def _open_files(node: Node, pids: list[int], status: SmbStatus) -> open_files.OpenFiles:
     def read_handles() -> list[SmbOpen]:
-        with _connect(event) as daemon:
+        with node.connect(timeout_s=10.0) as daemon:
             pnn = daemon.pnn
         return [each for each in status.read_opens() if _node_of(each.process) == pnn]
 
-    configuration = configuration_cache.current(event, _CONFIGURATION_AGE_MAX_S)
-    directories = map(str, configured.paths(event).databases)
+    configuration = configuration_cache.current(node, _CONFIGURATION_AGE_MAX_S)
+    directories = map(str, configured.paths(node).databases)
     return open_files.OpenFiles(pids, configuration, directories, read_handles)
 
 

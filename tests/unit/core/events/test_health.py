@@ -24,7 +24,7 @@ from ctdbpy.core.model.parts import Part
 from ctdbpy.errors import CheckError
 from ctdbpy.policy.comparison import Faults
 from ctdbpy.runtime.checks import tolerate_check_errors
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
 from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.constants import NodeFlag, RecoveryMode, RunState
 from ctdbpy.wire.controls import Control
@@ -328,7 +328,7 @@ def test_a_script_that_hangs_is_a_warning_until_a_check_ends() -> None:
     ("number", "reports"), [(errno.EIO, ["unknown", "fails"]), (errno.ENOENT, ["works"] * 2)]
 )
 def test_a_check_counts_against_its_node_if_the_host_stops_it_twice(number, reports):
-    event = ScriptEvent.from_environment("monitor", (), {})
+    event = Node.from_environment({})
     with tolerate_check_errors(event):
         try:
             raise OSError(number, "")

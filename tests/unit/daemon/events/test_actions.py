@@ -17,9 +17,9 @@ from ctdbpy.core.effects import RunAction
 from ctdbpy.daemon.events.actions import ActionRunner
 from ctdbpy.errors import ClientError, ServiceError
 from ctdbpy.host.process.children import Children
-from ctdbpy.runtime.actions import REGISTRY
+from ctdbpy.runtime.declarations import REGISTRY
 from ctdbpy.runtime.node_actions import run_on_node, run_on_nodes
-from ctdbpy.servers.storage import space
+from ctdbpy.servers.storage.subject import MEASURE_SPACE
 from ctdbpy.services import run_action
 from ctdbpy.wire.controls import Control
 
@@ -31,21 +31,21 @@ def test_each_node_answers_or_is_named_with_its_error(make, tmp_path):
         node.start(CTDB_SCRIPT_VARDIR=str(node.base / "scripts"))
     with nodes[0].connect() as connection:
         paths = [str(tmp_path), str(tmp_path / "missing")]
-        results, errors = run_on_nodes(connection, [0, 1, 5], space.measure, paths=paths)
+        results, errors = run_on_nodes(connection, [0, 1, 5], MEASURE_SPACE, paths=paths)
         assert set(results) == {0, 1} and set(errors) == {5}
         for present, missing in results.values():
             assert present["size_bytes"] == shutil.disk_usage(tmp_path).total
             assert missing["error"] == "No such file or directory"
         with pytest.raises(ClientError, match=r"node 1: .*release does not have it"):
-            run_on_node(connection, 1, replace(space.measure, name="os.system"))
+            run_on_node(connection, 1, replace(MEASURE_SPACE, name="os.system"))
         with pytest.raises(ClientError, match="unexpected keyword"):
-            run_on_node(connection, 0, space.measure, paths=[], colour="red")
+            run_on_node(connection, 0, MEASURE_SPACE, paths=[], colour="red")
         with pytest.raises(ClientError, match="malformed"):
             connection.ask(Control.RUN_ACTION, "[" * 20000)
 
 
 def test_an_action_that_needs_trust_is_refused_over_a_plain_link(monkeypatch):
-    monkeypatch.setitem(REGISTRY, "space.measure", replace(space.measure, needs_trust=True))
+    monkeypatch.setitem(REGISTRY, "space.measure", replace(MEASURE_SPACE, needs_trust=True))
     with pytest.raises(ServiceError, match="without TLS"):
         run_action._run(b'{"action": "space.measure", "arguments": {"paths": []}}', is_trusted=False)
 

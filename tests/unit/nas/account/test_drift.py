@@ -11,7 +11,7 @@ from ctdbpy.nas.hosts import account_notices
 from ctdbpy.nas.kinds.account import drift
 from ctdbpy.nas.kinds.account.model import Group
 from ctdbpy.nas.kinds.account.tables import AccountTables
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
 from tests.unit.nas.account.test_tables import CLARA, HOST, SALES, edited
 
 GROUPS = [SALES, Group("audit", 70002)]
@@ -41,10 +41,10 @@ def test_each_change_that_is_undone_has_its_command(file, old, new, commands):
 @pytest.mark.parametrize(("age_s", "revision", "count"), [(0, 1, 1), (3601, 1, 0), (0, 2, 0), (0, None, 0)])
 def test_a_notice_ends_after_an_hour_or_with_a_command_for_its_account(tmp_path, age_s, revision, count):
     environ = {"CTDB_BASE": str(tmp_path), "CTDB_SCRIPT_VARDIR": str(tmp_path)}
-    event = ScriptEvent.from_environment("monitor", (), environ)
+    node = Node.from_environment(environ)
     notice = account_notices.Notice(
         key="user/clara", revision=1, at_s=time.monotonic() - age_s, account="a", how="b", command="c"
     )
-    account_notices.update(event, [notice, notice], lambda _key: 1)
-    account_notices.update(event, [], lambda _key: revision)
-    assert len(account_notices.conditions(event)) == count
+    account_notices.update(node, [notice, notice], lambda _key: 1)
+    account_notices.update(node, [], lambda _key: revision)
+    assert len(account_notices.conditions(node)) == count

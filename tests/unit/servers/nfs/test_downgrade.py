@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import pytest
 
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
 from ctdbpy.servers.nfs import downgrade
 from ctdbpy.servers.nfs.servers import hand_made
 from ctdbpy.servers.nfs.servers.ganesha import Ganesha
@@ -28,7 +28,7 @@ def export(number, setting=""):
 def server_with(directory, defaults, managed):
     (directory / "more.conf").write_text(export(2, "PrivilegedPort = yes;") + export(3) + defaults)
     (main := directory / "ganesha.conf").write_text(f"{export(1)}%include more.conf\n")
-    server = Ganesha(ScriptEvent.from_environment("test", (), {"CTDB_GANESHA_CONF": str(main)}))
+    server = Ganesha(Node.from_environment({"CTDB_GANESHA_CONF": str(main)}))
     server.write_exports([managed])
     return server
 

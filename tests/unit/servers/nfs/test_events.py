@@ -16,7 +16,7 @@ from ctdbpy.errors import ServiceError
 from ctdbpy.net.rpc import oncrpc
 from ctdbpy.net.rpc.oncrpc import RpcService
 from ctdbpy.runtime import commands, configured
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
 from ctdbpy.servers.facts.locations import Share
 from ctdbpy.servers.nfs import events, handover_client, rpc_checks
 from ctdbpy.servers.nfs.servers import ganesha_dbus
@@ -58,7 +58,7 @@ class Nfs(Stand):
         """Make it serve NFSv4, too."""
         self.configure(f'NFSv4 {{ RecoveryRoot = "{self.records}"; Grace_Period = 10; {parameters} }}')
 
-    def event(self, *arguments: str, **options: str) -> Ended:
+    def node(self, *arguments: str, **options: str) -> Ended:
         return self.run(
             "60.nfs",
             *arguments,
@@ -134,7 +134,7 @@ def test_a_mount_that_keeps_lockd_running_is_reported(nfs: Nfs, monkeypatch: pyt
     rows = (("/a", "nfs", "vers=3"), ("/b", "nfs", "vers=3,nolock"), ("/c", "nfs4", "vers=4.2"))
     table = {place: mounts.Mount(place, kind, "host:/", "/", options) for place, kind, options in rows}
     monkeypatch.setattr(mounts, "read_mounts", lambda _file: table)
-    (complaint,) = KernelServer(ScriptEvent("check", (), nfs.base, nfs.state, {})).configuration_warnings()
+    (complaint,) = KernelServer(Node(nfs.base, nfs.state, {})).configuration_warnings()
     assert complaint.text.startswith("the NFSv3 mount '/a' keeps lockd running")
 
 
@@ -142,9 +142,7 @@ def test_the_kernels_server_is_restarted_for_a_grace_period(
     nfs: Nfs, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("PATH", f"{nfs.directory}/bin:{os.environ['PATH']}")
-    kernel = KernelServer(
-        ScriptEvent("reclaim", (), nfs.base, nfs.state, {"CTDB_SERVICE_MANAGER": "systemd"})
-    )
+    kernel = KernelServer(Node(nfs.base, nfs.state, {"CTDB_SERVICE_MANAGER": "systemd"}))
     kernel.start_nfs()
     life = kernel.incarnation()
     kernel.begin_grace(())
@@ -278,7 +276,7 @@ def test_other_events_do_nothing(nfs: Nfs) -> None:
 @pytest.fixture
 def ganesha(nfs, monkeypatch):
     monkeypatch.setenv("PATH", f"{nfs.directory}/bin:{os.environ['PATH']}")
-    return Ganesha(ScriptEvent("handover", (), nfs.base, nfs.state, {"CTDB_GANESHA_CONF": str(nfs.config)}))
+    return Ganesha(Node(nfs.base, nfs.state, {"CTDB_GANESHA_CONF": str(nfs.config)}))
 
 
 def test_clients_of_nfsv4_may_reclaim_their_locks(nfs, ganesha, bus):
@@ -359,14 +357,14 @@ def test_a_ganesha_that_is_not_on_the_bus_fails_monitor(nfs: Nfs, bus) -> None:
 
 
 def test_an_address_leaves_even_if_the_hand_over_does_not_answer(nfs, monkeypatch):
-    event = ScriptEvent("releaseip", ("eth9", ADDRESS, "24"), nfs.base, nfs.state, {})
-    monkeypatch.setattr(configured, "daemon_socket", lambda _event: nfs.config)
+    node = Node(nfs.base, nfs.state, {})
+    monkeypatch.setattr(configured, "daemon_socket", lambda _node: nfs.config)
     monkeypatch.setattr(commands, "spawn_event", lambda *_: None)
     monkeypatch.setattr(handover_client, "_TIMEOUT_S", 0.01)
     monkeypatch.setattr(handover_client, "directory", lambda _socket: Path("home"))
     monkeypatch.chdir(nfs.directory)
-    events.run(event)
-    (warning,) = event.warnings
+    events.run(node)
+    (warning,) = node.warnings
     assert warning.endswith("for 'release': its process does not start; NFS clients may lose their locks")
 
 
@@ -523,20 +521,20 @@ def test_a_busy_server_does_not_count_as_dead(nfs: Nfs) -> None:
     with socket.create_server(("127.0.0.1", 0)) as listener:
         wanted = NfsCheck("nfs", unhealthy_after=1, commands=(("service_stats_cmd", f"cat {count}"),))
         service = RpcService("nfs", oncrpc.NFS, 3, listener.getsockname()[1])
-        event = ScriptEvent("monitor", (), nfs.base, nfs.state, {})
+        node = Node(nfs.base, nfs.state, {}, is_health_check=True)
         with pytest.MonkeyPatch.context() as patch:
             patch.setitem(rpc_checks._PROGRAMS, "nfs", service)
             patch.setattr(rpc_checks, "_RPC_TIMEOUT_S", 0.1)
             count.write_text("1")
             with pytest.raises(ServiceError, match=r"no answer within 0\.1 s \(1 failure\)"):
-                rpc_checks.run(event, [wanted], lambda _name: None)
+                rpc_checks.run(node, [wanted], lambda _name: None)
             count.write_text("2")
-            rpc_checks.run(event, [wanted], lambda _name: None)
-            assert event.warnings[-1].endswith(
+            rpc_checks.run(node, [wanted], lambda _name: None)
+            assert node.warnings[-1].endswith(
                 "no answer within 0.1 s; it counts as busy, because its statistics have changed"
             )
             with pytest.raises(ServiceError, match=r"\(1 failure\)"):
-                rpc_checks.run(event, [wanted], lambda _name: None)
+                rpc_checks.run(node, [wanted], lambda _name: None)
 
 
 @pytest.mark.parametrize(("is_remote", "silent_calls"), [(False, 1), (True, 5)])
@@ -552,7 +550,7 @@ def test_a_server_that_waits_for_its_storage_is_not_restarted(
 
     monkeypatch.setattr(oncrpc, "null", null)
     rpc_checks.run(
-        ScriptEvent("monitor", (), nfs.base, nfs.state, {}),
+        Node(nfs.base, nfs.state, {}, is_health_check=True),
         [NfsCheck("nlockmgr", restart_every=1)],
         restarted.append,
         wait_for_storage=lambda: calls.append("wait") or not is_remote,
@@ -576,10 +574,10 @@ def test_only_the_services_that_ganesha_offers_are_checked(
 
     monkeypatch.setattr(oncrpc, "null", null)
     nfs.configure(f"NFS_CORE_PARAM {{ {parameters} }}")
-    event = ScriptEvent("monitor", (), nfs.base, nfs.state, {"CTDB_GANESHA_CONF": str(nfs.config)})
+    node = Node(nfs.base, nfs.state, {"CTDB_GANESHA_CONF": str(nfs.config)}, is_health_check=True)
     wanted = [NfsCheck(check.service, unhealthy_after=0, restart_every=1) for check in rpc_checks.DEFAULTS]
     restarted: list[str] = []
-    rpc_checks.run(event, wanted, restarted.append, profile=Ganesha(event).profile())
+    rpc_checks.run(node, wanted, restarted.append, profile=Ganesha(node).profile())
     assert restarted == failed
 
 
@@ -588,7 +586,7 @@ def test_the_exports_of_a_stopped_kernel_server_come_from_its_files(
 ) -> None:
     monkeypatch.setattr(KernelServer, "_ETAB", nfs.directory / "etab")
     (nfs.base / "exports").write_text('# /no *(rw)\n"/a b" *(ro) \\\n host(sync,rw)\n/c\\040d *(ro) # (rw)\n')
-    kernel = KernelServer(ScriptEvent("monitor", (), nfs.base, nfs.state, {"CTDB_SYS_ETCDIR": str(nfs.base)}))
+    kernel = KernelServer(Node(nfs.base, nfs.state, {"CTDB_SYS_ETCDIR": str(nfs.base)}, is_health_check=True))
     assert kernel.exports() == [Share("/a b", is_writable=True), Share("/c d")]
     (nfs.directory / "etab").write_text("/e\t*(rw,sync)\n")
     assert kernel.exports() == [Share("/e", is_writable=True)]
@@ -599,10 +597,10 @@ def test_commands_of_a_check_file_know_the_functions_of_event_scripts(nfs: Nfs) 
     wanted = NfsCheck(
         "mine", restart_every=1, commands=tuple((f"service_{k}_cmd", v) for k, v in own.items())
     )
-    event = ScriptEvent("monitor", (), nfs.base, nfs.state, {})
+    node = Node(nfs.base, nfs.state, {}, is_health_check=True)
     with pytest.raises(ServiceError, match=r": gone \(1 failure"):
-        rpc_checks.run(event, [wanted], lambda _name: None)
-    assert event.warnings[1].endswith(" function")
+        rpc_checks.run(node, [wanted], lambda _name: None)
+    assert node.warnings[1].endswith(" function")
 
 
 def test_a_check_file_from_any_editor_has_the_same_meaning(nfs: Nfs) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import pytest
 
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
 from ctdbpy.servers.nfs.servers import ganesha_waiters
 from ctdbpy.servers.nfs.servers.ganesha import Ganesha
 from ctdbpy.wire.script_reports import format_advice
@@ -19,7 +19,7 @@ def make_server(directory, text, release=15, process=""):
     (directory / "own.conf").write_text(f"# NFSv4 {{\n{BLOCK}")
     (directory / "ctdbpy-exports.conf").write_text("EXPORT { Export_Id = 1000; Path = /a; }")
     options = {"CTDB_GANESHA_CONF": str(directory / "ganesha.conf")}
-    server = Ganesha(ScriptEvent("monitor", (), directory, directory, options))
+    server = Ganesha(Node(directory, directory, options, is_health_check=True))
     server.major_version, server.incarnation = release, lambda: process
     return server
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import pytest
 
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
 from ctdbpy.servers.nfs import managed_exports
 from ctdbpy.servers.nfs.servers.ganesha import Ganesha
 
@@ -32,7 +32,7 @@ def test_a_server_that_would_crash_is_only_asked_whether_it_has_the_export(
 ):
     file = tmp_path / "ganesha.conf"
     file.write_text(by_hand)
-    server = Ganesha(ScriptEvent("monitor", (), tmp_path, tmp_path, {"CTDB_GANESHA_CONF": str(file)}))
+    server = Ganesha(Node(tmp_path, tmp_path, {"CTDB_GANESHA_CONF": str(file)}, is_health_check=True))
     server.major_version = release
     export = {
         "path": "/a",
@@ -52,7 +52,7 @@ def test_a_check_reads_all_exports_back_and_spares_a_server_that_leaks(
 ):
     (file := tmp_path / "ganesha.conf").touch()
     options = {"CTDB_GANESHA_CONF": str(file), "CTDB_SYS_ETCDIR": str(tmp_path)}
-    server = Ganesha(event := ScriptEvent("monitor", (), tmp_path, tmp_path, options))
+    server = Ganesha(event := Node(tmp_path, tmp_path, options, is_health_check=True))
     server.major_version = release
     monkeypatch.setattr(managed_exports, "_is_running", lambda _server: True)
     ids, rights = list(range(1000, 1000 + count)), {"read_only": True, "root_squash": True}

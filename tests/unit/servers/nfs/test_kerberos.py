@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import socket
 
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
 from ctdbpy.servers.domain import keytabs, machine_account
 from ctdbpy.servers.domain.machine_account import MachineAccount
 from ctdbpy.servers.nfs import kerberos
@@ -15,7 +15,7 @@ EXPORT = {"path": "/a", "export_id": 1000, "clients": ["*(sec=krb5)"], "read_onl
 
 
 def test_the_keytab_follows_each_new_password_until_the_daemon_exits(tmp_path, monkeypatch):
-    def next_seqnum(_event):
+    def next_seqnum(_node):
         if len(seqnums) == 1:
             daemon.accept()[0].close()
         return seqnums.pop(0)
@@ -31,7 +31,7 @@ def test_the_keytab_follows_each_new_password_until_the_daemon_exits(tmp_path, m
     (tmp_path / "events/legacy").mkdir(parents=True)
     (tmp_path / "events/legacy/60.nfs.script").touch(0o755)
     options = {"CTDB_SYS_ETCDIR": str(tmp_path), "CTDB_SOCKET": str(tmp_path / "socket")}
-    server = KernelServer(ScriptEvent("nfs-keytab", (), tmp_path, tmp_path, options))
+    server = KernelServer(Node(tmp_path, tmp_path, options))
     kerberos.configure(server, [EXPORT])
     with socket.create_server(options["CTDB_SOCKET"], family=socket.AF_UNIX) as daemon:
         kerberos.watch(server.event)

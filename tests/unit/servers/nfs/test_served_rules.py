@@ -7,7 +7,7 @@ import pytest
 
 from ctdbpy.nas.document import Document
 from ctdbpy.nas.entries import Export
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
 from ctdbpy.servers.nfs import served_rules
 from ctdbpy.servers.nfs.client_rules import Rule
 from ctdbpy.servers.nfs.servers.ganesha import Ganesha
@@ -17,9 +17,9 @@ MANAGED = [Export("/srv/a", ["*", "one(ro)"], id=1000).to_row()]
 
 
 @pytest.fixture
-def event(tmp_path):
+def node(tmp_path):
     options = {"CTDB_GANESHA_CONF": str(tmp_path / "ganesha.conf"), "CTDB_SYS_ETCDIR": str(tmp_path)}
-    return ScriptEvent("monitor", (), tmp_path, tmp_path, options)
+    return Node(tmp_path, tmp_path, options, is_health_check=True)
 
 
 def spelled(exports):
@@ -43,25 +43,25 @@ def test_a_rule_matches_by_address_or_by_name(hosts, names, expected):
         assert Rule(host).matches("192.0.2.7", names) is expected, host
 
 
-def test_a_node_without_nfs_has_no_rules(event):
-    assert served_rules.served_rules(event, Document()) == []
+def test_a_node_without_nfs_has_no_rules(node):
+    assert served_rules.served_rules(node, Document()) == []
 
 
-def test_the_rules_of_ganesha_keep_their_order_and_get_its_defaults(event, tmp_path):
+def test_the_rules_of_ganesha_keep_their_order_and_get_its_defaults(node, tmp_path):
     (tmp_path / "ganesha.conf").write_text("""
         EXPORT_DEFAULTS { Anonymous_Gid = 9; PrivilegedPort = true; }
         EXPORT { Export_Id = 1; Path = /b/; Anonymous_Uid = 0;
                  CLIENT { Clients = 10.1.*, one; Access_Type = RW; } }
         EXPORT { Export_Id = 2; Path = /c; Access_Type = MDONLY; }
         """)
-    found = spelled(served_rules.of_ganesha(Ganesha(event), MANAGED))
+    found = spelled(served_rules.of_ganesha(Ganesha(node), MANAGED))
     assert found["/srv/a"] == "one(ro,anonuid=65534,anongid=65534) *(rw,anonuid=4294967294,anongid=9)"
     assert found["/b"] == "10.1.0.0/16(rw,anonuid=0,anongid=9) one(rw,anonuid=0,anongid=9)"
     assert "MDONLY" in found["/c"]
 
 
-def test_the_rules_of_the_kernel_come_by_precedence(event, tmp_path):
+def test_the_rules_of_the_kernel_come_by_precedence(node, tmp_path):
     (tmp_path / "exports").write_text("/b -anonuid=1 * one(rw)\n/c *(xprtsec=tls)\n")
-    found = spelled(served_rules.of_kernel(KernelServer(event), MANAGED))
+    found = spelled(served_rules.of_kernel(KernelServer(node), MANAGED))
     assert found["/b"] == "one(rw,anonuid=1,anongid=65534) *(ro,anonuid=1,anongid=65534)"
     assert "xprtsec" in found["/c"]

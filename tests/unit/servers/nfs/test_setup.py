@@ -7,7 +7,7 @@ import subprocess
 
 import pytest
 
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
 from ctdbpy.servers.nfs import setup
 
 STOCK = "[mountd]\nmanage-gids=y\n# port=0\n"
@@ -35,6 +35,6 @@ def test_only_a_kernel_server_that_nobody_uses_is_configured(tmp_path, files, ha
         "CTDB_SYS_ETCDIR": str(tmp_path),
         "CTDB_SERVICE_MANAGER": "commands",
     }
-    event = ScriptEvent("reconcile", (), tmp_path, tmp_path, options)
-    setup.configure_if_new(event, has_old_clients=has_old_clients)
+    node = Node(tmp_path, tmp_path, options)
+    setup.configure_if_new(node, has_old_clients=has_old_clients)
     assert [value("mountd", "port"), value("lockd", "udp-port"), value("nfsd", "vers4")] == expected

@@ -15,7 +15,7 @@ import pytest
 from ctdbpy.errors import ServiceError
 from ctdbpy.net.rpc import oncrpc
 from ctdbpy.net.rpc.oncrpc import RpcService
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
 from ctdbpy.servers.nfs.locking.status_relay import StatusRelay
 from ctdbpy.servers.nfs.servers.base import NLM_SM_NOTIFY
 from ctdbpy.wire.xdr import opaque, uint
@@ -59,7 +59,7 @@ def lock_manager() -> Iterator[LockManager]:
 @pytest.fixture
 def relay(lock_manager: LockManager, tmp_path: Path) -> Iterator[StatusRelay]:
     options = {"CTDB_NFS_SERVER": "ganesha", "CTDB_NFS_LOCK_PORT": str(lock_manager.port)}
-    relay = StatusRelay(ScriptEvent("watch", (), tmp_path, tmp_path, options))
+    relay = StatusRelay(Node(tmp_path, tmp_path, options))
     yield relay
     relay.close()
 

@@ -14,7 +14,7 @@ import pytest
 
 from ctdbpy.errors import ServiceError
 from ctdbpy.net.rpc import oncrpc
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
 from ctdbpy.servers.nfs.locking import waiters, waker
 from ctdbpy.servers.nfs.locking.capture import Message
 from ctdbpy.servers.nfs.locking.waiters import BLOCKED, GRACE, GRANTED, NM_LOCK, UNLOCK, Waiters
@@ -157,20 +157,20 @@ def manager():
 
 
 @pytest.fixture
-def event(tmp_path):
+def node(tmp_path):
     (tmp_path / "ganesha.conf").touch()
-    return ScriptEvent(
-        "monitor", (), tmp_path, tmp_path, {"CTDB_GANESHA_CONF": str(tmp_path / "ganesha.conf")}
+    return Node(
+        tmp_path, tmp_path, {"CTDB_GANESHA_CONF": str(tmp_path / "ganesha.conf")}, is_health_check=True
     )
 
 
 @pytest.fixture
-def run(event, manager, monkeypatch):
+def run(node, manager, monkeypatch):
     def run(steps=3, *, may_grant=True, release=15):
-        server = Ganesha(event)
+        server = Ganesha(node)
         server.major_version = release
         found = (server, manager.listener.getsockname()[1])
-        with closing(waker.Waker(event, lambda: found, lambda: may_grant)) as subject:
+        with closing(waker.Waker(node, lambda: found, lambda: may_grant)) as subject:
             for step in range(steps):
                 subject.step(time.monotonic() + 3 * step)
         return manager.calls
@@ -203,8 +203,8 @@ def test_the_next_waker_frees_the_lock_of_one_that_has_ended(run, manager):
 
 
 @pytest.mark.root
-def test_an_export_that_refuses_the_waker_is_reported(run, manager, event):
-    assert not waker.conditions(event)
+def test_an_export_that_refuses_the_waker_is_reported(run, manager, node):
+    assert not waker.conditions(node)
     manager.answers[NM_LOCK] = "refuse"
     assert run() == [NM_LOCK, UNLOCK]
-    assert len(waker.conditions(event)) == 1
+    assert len(waker.conditions(node)) == 1

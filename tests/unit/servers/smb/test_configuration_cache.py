@@ -13,8 +13,9 @@ import pytest
 from ctdbpy.conditions import codes
 from ctdbpy.config.schema import mounts
 from ctdbpy.runtime import jobs
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
 from ctdbpy.servers.smb import configuration_cache, testparm
+from ctdbpy.servers.smb.subject import CACHE_CONFIGURATION
 
 pytestmark = pytest.mark.programs("testparm")
 SHARE = "[new]\npath = /new\n"
@@ -28,21 +29,21 @@ class Samba:
         self.main.write_text(f"[global]\r\n Include = {self.outer}\r\n include = /dev/null\r\n")
         self.outer.write_text(f"include = {self.inner}\n")
         self.socket = str(home / "socket")
-        self.event = ScriptEvent("monitor", (), home, home / "state", {"CTDB_SOCKET": self.socket})
+        self.node = Node(home, home / "state", {"CTDB_SOCKET": self.socket}, is_health_check=True)
         self.seqnum = 1
         self.runs = 0
 
     def refresh(self) -> int:
         """Run the job, and count the runs of testparm."""
         self.runs = 0
-        assert not configuration_cache.refresh(self.event).conditions
+        assert not configuration_cache.refresh(self.node).conditions
         return self.runs
 
     def is_job_due(self) -> bool:
-        return configuration_cache.JOB.inputs(self.event) != configuration_cache.JOB.inputs(self.event)
+        return CACHE_CONFIGURATION.inputs(self.node) != CACHE_CONFIGURATION.inputs(self.node)
 
     def has_share(self) -> bool:
-        return "new" in configuration_cache.load(self.event).sections
+        return "new" in configuration_cache.load(self.node).sections
 
 
 @pytest.fixture
@@ -54,7 +55,7 @@ def samba(tmp_path, monkeypatch) -> Samba:
         return run(*arguments, "--skip-logic-checks", str(samba.main), **options)
 
     monkeypatch.setattr(testparm, "_run", run_on_own_file)
-    monkeypatch.setattr(configuration_cache, "_registry_seqnum", lambda _event: samba.seqnum)
+    monkeypatch.setattr(configuration_cache, "_registry_seqnum", lambda _node: samba.seqnum)
     monkeypatch.setattr(mounts, "mount_of", lambda _path: mounts.Mount("/", "ext4", "/dev/sda"))
     # The first run only finds out which files there are.
     assert [samba.refresh() for _ in range(3)] == [1, 1, 0]

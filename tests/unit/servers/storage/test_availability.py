@@ -9,7 +9,7 @@ import pytest
 
 from ctdbpy.conditions import codes
 from ctdbpy.errors import ServiceError
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
 from ctdbpy.servers.storage import availability
 from ctdbpy.servers.storage.availability import DELAY_MAX_S, DELAY_S, Fault
 
@@ -17,7 +17,7 @@ from ctdbpy.servers.storage.availability import DELAY_MAX_S, DELAY_S, Fault
 @pytest.fixture
 def fails(tmp_path):
     """Runs a check. A node is given by the shares that it lacks; it can still read those in lower case."""
-    event = ScriptEvent("monitor", (), tmp_path, tmp_path / "state", {})
+    node = Node(tmp_path, tmp_path / "state", {}, is_health_check=True)
     (tmp_path / "events/legacy").mkdir(parents=True)
     (tmp_path / "events/legacy/50.samba.script").touch(0o755)
 
@@ -35,7 +35,7 @@ def fails(tmp_path):
             patch("time.monotonic", return_value=now_s),
         ):
             try:
-                availability.check(event, "samba", "ABC", {}, faults(own))
+                availability.check(node, "samba", "ABC", {}, faults(own))
             except ServiceError as error:
                 return str(error)
         return ""

@@ -9,7 +9,7 @@ from ctdbpy.errors import CheckError, InvalidArgument
 from ctdbpy.nas.entries import Share
 from ctdbpy.nas.kinds.export.planning import why_not_export
 from ctdbpy.nas.kinds.share.model import check_share_name
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
 from ctdbpy.servers.facts.directories import normalize
 from ctdbpy.servers.nfs import export_table
 from ctdbpy.servers.nfs.servers.ganesha import Ganesha
@@ -70,7 +70,7 @@ def test_exports_made_by_hand_stay_apart_from_the_clusters(tmp_path, kind, text:
     own = tmp_path / "exports"
     own.write_text(text)
     options = {"CTDB_SYS_ETCDIR": str(tmp_path), "CTDB_GANESHA_CONF": str(own)}
-    server = kind(ScriptEvent("monitor", (), tmp_path, tmp_path, options))
+    server = kind(Node(tmp_path, tmp_path, options, is_health_check=True))
     for _ in range(2):
         server.write_exports([EXPORT])
     assert own.read_bytes().startswith(text.encode())
@@ -106,7 +106,7 @@ def test_an_export_below_anothers_pseudo_path_is_refused_and_a_quoted_path_stays
     (own := tmp_path / "ganesha.conf").write_text(
         'EXPORT { Path = "/lake/path=2026"; Pseudo = /; Export_Id = 1; }'
     )
-    server = Ganesha(ScriptEvent("monitor", (), tmp_path, tmp_path, {"CTDB_GANESHA_CONF": str(own)}))
+    server = Ganesha(Node(tmp_path, tmp_path, {"CTDB_GANESHA_CONF": str(own)}, is_health_check=True))
     state = {"is_installed": True, "is_running": False, "by_hand": server.exports_by_hand()}
     assert [each["path"] for each in state["by_hand"]] == ["/lake/path=2026"]
     assert "give that one another Pseudo" in why_not_export("/fs/new", 0, state)

@@ -13,16 +13,22 @@ import pytest
 
 from ctdbpy.config.schema import mounts
 from ctdbpy.errors import ServiceError
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
 from ctdbpy.servers.facts.locations import Share
 from ctdbpy.servers.storage import expected_mounts, mount_guard, shares
 from ctdbpy.servers.storage.file_server import FileServer
 from ctdbpy.servers.storage.share_probes import PROBES_MAX
 
 
-def event(home: Path, name: str = "monitor", **options: str) -> ScriptEvent:
+def make_node(home: Path, name: str = "monitor", **options: str) -> Node:
     environ = {"CTDB_BASE": str(home), "CTDB_SYS_ETCDIR": str(home), "CTDB_SOCKET": str(home / "none")}
-    return ScriptEvent(name, (), home, home / "state", environ | options)
+    return Node(
+        home,
+        home / "state",
+        environ | options,
+        is_health_check=name == "monitor",
+        is_starting=name == "startup",
+    )
 
 
 class Gate:
@@ -78,22 +84,22 @@ def file_system(blocks=10**6, free=10**6, inodes=0, free_inodes=0, flags=0):
     ],
 )
 def test_a_lack_of_space_is_reported_and_fails_no_check(tmp_path, status, warnings, errors) -> None:
-    monitor = event(tmp_path)
+    monitor = make_node(tmp_path)
     with file_system(**status):
         shares.check(monitor, sharing_of(tmp_path))
     assert [each.level.name for each in monitor.conditions] == ["WARNING"] * warnings + ["ERROR"] * errors
 
 
 def test_a_read_only_share_is_an_error_only_if_it_was_writable(tmp_path: Path) -> None:
-    sharing, first = sharing_of(tmp_path), event(tmp_path)
+    sharing, first = sharing_of(tmp_path), make_node(tmp_path)
     read_only = file_system(flags=os.ST_RDONLY)
     with read_only:
         shares.check(first, sharing)
     assert [each.text for each in first.conditions] == [
         f"cannot write to the share '{tmp_path}': its file system is read-only"
     ]
-    shares.check(event(tmp_path), sharing)
-    later = event(tmp_path)
+    shares.check(make_node(tmp_path), sharing)
+    later = make_node(tmp_path)
     with read_only:
         mount_guard.enforce_mounts(later, sharing)
         shares.check(later, sharing)
@@ -102,12 +108,12 @@ def test_a_read_only_share_is_an_error_only_if_it_was_writable(tmp_path: Path) -
 
 
 def test_the_watcher_follows_an_option_that_is_set_after_its_start(tmp_path: Path) -> None:
-    sharing, watcher = sharing_of(tmp_path), event(tmp_path, mount_guard.WATCH_EVENT)
-    shares.check(event(tmp_path, SKIP="yes"), sharing)
+    sharing, watcher = sharing_of(tmp_path), make_node(tmp_path, mount_guard.WATCH_EVENT)
+    shares.check(make_node(tmp_path, SKIP="yes"), sharing)
     expected_mounts.REMEMBERED.of("samba").write(watcher, {str(tmp_path): False})
     mount_guard.enforce_mounts(watcher, sharing)
     assert not sharing.gate.closed
-    shares.check(event(tmp_path), sharing)
+    shares.check(make_node(tmp_path), sharing)
     mount_guard.enforce_mounts(watcher, sharing)
     assert sharing.gate.closed
 
@@ -126,29 +132,29 @@ def table(tmp_path, monkeypatch):
 def test_a_mount_is_forgotten_when_no_share_uses_it(tmp_path, table) -> None:
     projects = tmp_path / "cluster/projects"
     sharing = replace(sharing_of(tmp_path), shares=lambda: [Share(str(projects))])
-    shares.check(event(tmp_path), sharing)
-    shares.check(event(tmp_path), replace(sharing, shares=list))
+    shares.check(make_node(tmp_path), sharing)
+    shares.check(make_node(tmp_path), replace(sharing, shares=list))
     del table[str(projects)], table[str(projects.parent)]
-    mount_guard.enforce_mounts(event(tmp_path), sharing)
+    mount_guard.enforce_mounts(make_node(tmp_path), sharing)
     assert not sharing.gate.closed
 
 
 def test_a_server_is_stopped_only_while_it_cannot_close_a_share_on_the_local_disk(tmp_path, table) -> None:
     projects = tmp_path / "cluster/projects"
     sharing = replace(sharing_of(tmp_path), shares=lambda: [Share(str(projects))])
-    shares.check(event(tmp_path), sharing)
+    shares.check(make_node(tmp_path), sharing)
     del table[str(projects)]
-    mount_guard.enforce_mounts(event(tmp_path), sharing)
+    mount_guard.enforce_mounts(make_node(tmp_path), sharing)
     assert not sharing.gate.closed
     cluster = table.pop(str(projects.parent))
     # A check that began before the unmount must not forget the mount.
-    shares.check(event(tmp_path), sharing)
+    shares.check(make_node(tmp_path), sharing)
     sharing.gate.is_broken = True
     with pytest.raises(ServiceError, match=r"smbd is not started.*no answer"):
-        mount_guard.before_start(event(tmp_path), sharing)
+        mount_guard.before_start(make_node(tmp_path), sharing)
     sharing.stop.assert_called_once()
     table[cluster.mount_point] = cluster
-    mount_guard.enforce_mounts(event(tmp_path), sharing)
+    mount_guard.enforce_mounts(make_node(tmp_path), sharing)
     sharing.restart.assert_called_once()
 
 
@@ -160,10 +166,10 @@ def test_a_mount_of_fstab_is_missed_below_a_bind_mount_too(tmp_path, table, dire
     (tmp_path / "link").symlink_to(volume)
     (tmp_path / "fstab").write_text(f"/var/srv {tmp_path} none bind\nnas:/ {volume} ceph _netdev\n")
     sharing = replace(sharing_of(tmp_path), shares=lambda: [Share(str(tmp_path / directory))])
-    assert mount_guard.before_start(event(tmp_path), sharing)
+    assert mount_guard.before_start(make_node(tmp_path), sharing)
     assert sharing.gate.closed == {str(tmp_path / directory)}
     table[str(volume)] = mounts.Mount(str(volume), "ceph", "nas")
-    mount_guard.enforce_mounts(event(tmp_path), sharing)
+    mount_guard.enforce_mounts(make_node(tmp_path), sharing)
     assert not sharing.gate.closed and not sharing.stop.called
 
 
@@ -172,41 +178,41 @@ def test_a_short_unmount_costs_clients_their_state_only_with_another_device(tmp_
     cluster = str(tmp_path / "cluster")
     sharing = replace(sharing_of(tmp_path), shares=lambda: [Share(cluster)])
     sharing.gate.is_safe = True
-    shares.check(event(tmp_path), sharing)
+    shares.check(make_node(tmp_path), sharing)
     with patch("time.monotonic", return_value=100.0):
-        mount_guard.enforce_mounts(event(tmp_path), sharing)
+        mount_guard.enforce_mounts(make_node(tmp_path), sharing)
         mount = table.pop(cluster)
-        mount_guard.enforce_mounts(event(tmp_path), sharing)
+        mount_guard.enforce_mounts(make_node(tmp_path), sharing)
     assert not sharing.gate.closed
     table[cluster] = replace(mount, device=device)
-    mount_guard.enforce_mounts(event(tmp_path), sharing)
+    mount_guard.enforce_mounts(make_node(tmp_path), sharing)
     assert bool(sharing.gate.outdated) == bool(device)
 
 
 def test_only_the_daemons_next_event_starts_a_server_that_was_killed_for_a_dead_mount(tmp_path) -> None:
     sharing = sharing_of(tmp_path)
-    mount_guard.on_storage_lost(event(tmp_path, mount_guard.LOST_EVENT), sharing)
+    mount_guard.on_storage_lost(make_node(tmp_path, mount_guard.LOST_EVENT), sharing)
     sharing.kill.assert_called_once()
-    mount_guard.enforce_mounts(event(tmp_path, mount_guard.WATCH_EVENT), sharing)
+    mount_guard.enforce_mounts(make_node(tmp_path, mount_guard.WATCH_EVENT), sharing)
     with pytest.raises(ServiceError):
-        mount_guard.start_if_mounted(event(tmp_path), sharing, sharing.restart)
+        mount_guard.start_if_mounted(make_node(tmp_path), sharing, sharing.restart)
     sharing.restart.assert_not_called()
-    mount_guard.enforce_mounts(event(tmp_path), sharing)
+    mount_guard.enforce_mounts(make_node(tmp_path), sharing)
     sharing.restart.assert_called_once()
-    assert not mount_guard.is_stopped(event(tmp_path), "samba")
+    assert not mount_guard.is_stopped(make_node(tmp_path), "samba")
 
 
 def test_a_rehearsal_names_an_absent_disk_and_leaves_the_server_and_the_state_alone(tmp_path):
     disk = tmp_path / "disk"
     disk.mkdir()
     file_server = sharing_of(disk)
-    assert not shares.rehearse(event(tmp_path), file_server).unmounted
+    assert not shares.rehearse(make_node(tmp_path), file_server).unmounted
     (tmp_path / "fstab").write_text(f"LABEL=stick {disk} ext4 nofail 0 0\n")
-    assert list(shares.rehearse(event(tmp_path), file_server).unmounted) == [str(disk)]
+    assert list(shares.rehearse(make_node(tmp_path), file_server).unmounted) == [str(disk)]
     (disk / "in use").touch()
     with pytest.raises(ServiceError, match=f"'{disk}' is not mounted.* would not be served"):
-        shares.rehearse(event(tmp_path), file_server)
-    assert shares.rehearse(event(tmp_path, SKIP="yes"), file_server) == shares.Rehearsal()
+        shares.rehearse(make_node(tmp_path), file_server)
+    assert shares.rehearse(make_node(tmp_path, SKIP="yes"), file_server) == shares.Rehearsal()
     assert not file_server.stop.called and not (tmp_path / "state").exists()
 
 
@@ -217,7 +223,7 @@ def test_many_shares_take_turns_and_a_missing_one_stays_in_sight(tmp_path):
     file_server = replace(sharing_of(tmp_path), shares=lambda: served)
 
     def count_warnings():
-        monitor = event(tmp_path)
+        monitor = make_node(tmp_path)
         shares.check(monitor, file_server)
         return len(monitor.conditions)
 
@@ -231,11 +237,11 @@ def test_the_files_that_other_releases_read_keep_their_names_and_formats(tmp_pat
     file_server = replace(
         sharing_of(tmp_path), shares=lambda: [Share(cluster)], direct_storage=lambda: [("cephfs", "nas")]
     )
-    shares.check(event(tmp_path), file_server)
+    shares.check(make_node(tmp_path), file_server)
     assert {each.name: json.loads(each.read_text()) for each in tmp_path.glob("state/lasting/*")} == {
         "samba.mounts": {cluster: False},
         "samba.writable": [cluster],
         "samba.served": {"directories": [cluster], "direct": [["cephfs", "nas"]]},
     }
-    mount_guard.on_storage_lost(event(tmp_path), file_server)
+    mount_guard.on_storage_lost(make_node(tmp_path), file_server)
     assert {"mounts.lock", "stopped", "storagelost"} <= set(os.listdir(tmp_path / "state/shares/samba"))

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import pytest
 
-from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node import Node
 from ctdbpy.servers.nfs.handover.client_watch import ClientWatch
 from ctdbpy.servers.nfs.servers.kernel import KernelServer
 
@@ -16,7 +16,7 @@ HOST, NAME = "192.0.2.9", "::ffff:192.0.2.9"
 def server(tmp_path, monkeypatch):
     (tmp_path / "sm").mkdir()
     monkeypatch.setattr(KernelServer, "statd_directory", lambda _self: tmp_path)
-    return KernelServer(ScriptEvent("handover", (), tmp_path, tmp_path, {}))
+    return KernelServer(Node(tmp_path, tmp_path, {}))
 
 
 def monitor(directory, file, *names):

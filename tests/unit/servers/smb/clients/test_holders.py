@@ -71,5 +71,5 @@ def test_the_check_before_a_failback_ends_smbstatus_when_its_answer_is_of_no_use
     monkeypatch.setattr(actions, "_connect", lambda _event: nullcontext(SimpleNamespace(pnn=0)))
     monkeypatch.setattr(actions.configuration_cache, "load", lambda _event: None)
     with pytest.raises(ServiceError):
-        actions.list_holding_processes.function(None)
+        actions.list_holding_processes(None)
     assert max(timeouts_s) <= HOLD_TIMEOUT_S

@@ -133,7 +133,7 @@ def test_a_configuration_that_cannot_be_read_is_an_error(monkeypatch):
         actions.configuration_cache, "current", Mock(side_effect=CheckError("testparm fails"))
     )
     with pytest.raises(CheckError):
-        actions.list_busy_processes.function(Mock())
+        actions.list_busy_processes(Mock())
 
 
 @pytest.mark.parametrize(

@@ -10,17 +10,17 @@ from types import ModuleType
 import pytest
 
 from ctdbpy.errors import ServiceError
-from ctdbpy.runtime.event import SERVICES, ScriptEvent
+from ctdbpy.runtime.node import SERVICES, Node
 from ctdbpy.services.__main__ import main
 from ctdbpy.wire.script_reports import TROUBLE_PREFIX
 
 
-def event(**options: str) -> ScriptEvent:
-    return ScriptEvent.from_environment("monitor", [], {"CTDB_BASE": "/etc/ctdb", **options})
+def make_node(**options: str) -> Node:
+    return Node.from_environment({"CTDB_BASE": "/etc/ctdb", **options})
 
 
 def test_options_have_defaults() -> None:
-    bare = event(EMPTY="")
+    bare = make_node(EMPTY="")
     assert bare.option("EMPTY", "so") == "so"
     assert bare.option_list("NONE", "a b") == ("a", "b")
     assert bare.option_bool("NONE", default=True)
@@ -28,7 +28,7 @@ def test_options_have_defaults() -> None:
 
 
 def test_options_are_read() -> None:
-    given = event(WORDS=" a  b ", FLAG="No", NUMBER="5")
+    given = make_node(WORDS=" a  b ", FLAG="No", NUMBER="5")
     assert given.option_list("WORDS") == ("a", "b")
     assert not given.option_bool("FLAG", default=True)
     assert given.option_int("NUMBER", 7) == 5
@@ -39,12 +39,12 @@ def test_options_are_read() -> None:
 )
 def test_a_wrong_number_is_reported_in_one_line(value: str, rule: str) -> None:
     with pytest.raises(ServiceError, match=f"cannot use N='{value}' of '/etc/ctdb/script.options': .*{rule}"):
-        event(N=value).option_int("N", 3, minimum=1, maximum=9)
+        make_node(N=value).option_int("N", 3, minimum=1, maximum=9)
 
 
 def test_a_wrong_flag_is_reported_in_one_line() -> None:
     with pytest.raises(ServiceError, match=r"cannot use F='maybe' .*'yes' or 'no'"):
-        event(F="maybe").option_bool("F", default=True)
+        make_node(F="maybe").option_bool("F", default=True)
 
 
 def test_an_unknown_service_is_a_wrong_use(capsys: pytest.CaptureFixture[str]) -> None:
@@ -55,9 +55,9 @@ def test_an_unknown_service_is_a_wrong_use(capsys: pytest.CaptureFixture[str]) -
 def test_warnings_are_printed_before_the_reason(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    def run(event: ScriptEvent) -> None:
-        event.warnings.append(f"{event.name} is slow")
-        if event.arguments:
+    def run(node: Node) -> None:
+        node.warnings.append(f"{node.name} is slow")
+        if node.arguments:
             raise ServiceError("cannot go on")
 
     monkeypatch.setitem(SERVICES, "stub", "stub_service")
@@ -72,7 +72,7 @@ def test_warnings_are_printed_before_the_reason(
 def test_an_error_of_the_system_is_reported_in_one_line(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    def run(event: ScriptEvent) -> None:
+    def run(node: Node) -> None:
         raise OSError(28, "No space left on device", "/var/x")
 
     module = ModuleType("stub_service")
@@ -96,6 +96,6 @@ def test_a_bug_in_a_health_check_is_a_trouble(
 
 def test_in_test_mode_the_state_is_not_the_hosts(tmp_path):
     environ = {"CTDB_BASE": str(tmp_path)}
-    assert ScriptEvent.from_environment("monitor", (), environ).state == Path("/var/lib/ctdb/scripts")
+    assert Node.from_environment(environ).state == Path("/var/lib/ctdb/scripts")
     environ["CTDB_TEST_MODE"] = "1"
-    assert ScriptEvent.from_environment("monitor", (), environ).state == tmp_path / "var/scripts"
+    assert Node.from_environment(environ).state == tmp_path / "var/scripts"

@@ -1,0 +1,48 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Regular backups: of the persistent databases by 95.database, and of the whole cluster at night."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from ctdbpy.runtime.declarations import Job, Service, lazy_import
+
+if TYPE_CHECKING:
+    from ctdbpy.backup import database_backup, nightly, nightly_backup
+else:
+    database_backup, nightly, nightly_backup = lazy_import(
+        "ctdbpy.backup", "database_backup", "nightly", "nightly_backup"
+    )
+
+#: A nightly backup that takes longer is killed.
+NIGHTLY_TIMEOUT_S: Final = 50 * 60
+#: So often each node asks whether one is due.
+NIGHTLY_INTERVAL_S: Final = 5 * 60
+
+DATABASE_BACKUP_SERVICE: Final = Service("backup", lambda: database_backup.run)
+NIGHTLY_BACKUP_SERVICE: Final = Service(
+    "nightly_backup",
+    lambda: nightly_backup.run,
+    node_events=("monitor",),
+    order=40,
+    is_needed=lambda node, _event: bool(node.option("CTDB_BACKUP_DIR")),
+)
+
+#: Most runs find that no backup is due.
+BACK_UP_DATABASES: Final = Job(
+    "backup",
+    lambda: database_backup.back_up_if_due,
+    timeout_s=6 * 3600,
+    interval_s=600,
+    inputs=lambda node: node.option("CTDB_PERSISTENT_DB_BACKUP_DIR"),
+)
+BACK_UP_CLUSTER: Final = Job(
+    "nightly-backup",
+    lambda: nightly.back_up_if_due,
+    timeout_s=NIGHTLY_TIMEOUT_S,
+    interval_s=NIGHTLY_INTERVAL_S,
+    inputs=lambda node: nightly_backup.inputs(node),
+    retry_s=10,
+    retry_max_s=NIGHTLY_INTERVAL_S,
+    is_rare=True,
+)
