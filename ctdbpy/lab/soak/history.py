@@ -108,7 +108,10 @@ class Verdict:
 
 @dataclass(frozen=True, slots=True)
 class Size:
-    """A node while the cluster is whole. `started_s` tells the lives of its daemon apart."""
+    """A node while the cluster is whole. `started_s` tells the lives of its daemon apart.
+
+    descriptors: those of the daemon, without its connections to running smbd processes.
+    """
 
     at_s: float
     host: str

@@ -49,9 +49,15 @@ FIND_DAEMON: Final = f"pid=$(cat {' '.join(f'{each}/ctdbd.pid' for each in RUN_D
 AGENT_PID_FILE: Final = "/run/ctdb/agent/pid"
 #: Sets `pid`, and fails unless that is the agent. Its file outlasts it.
 FIND_AGENT: Final = f"pid=$(cat {AGENT_PID_FILE}) && grep -qx ctdbpy-agent /proc/$pid/comm"
+#: Counts the daemon's connections to running smbd processes. A line of `ss` has the inodes of both ends.
+_COUNT_SMBD_SOCKETS: Final = """ss -Hxp | awk '
+    $5 ~ /ctdbd.socket$/ { peers[$8] }
+    /"smbd/ { of_smbd[$6] }
+    END { for (each in peers) count += each in of_smbd; print count + 0 }'"""
+#: A node that keeps the clients of other addresses has more smbd processes, so their sockets do not count.
 _MEASURE: Final = f"""{FIND_DAEMON}
     grep RssAnon /proc/$pid/status | tr -dc '0-9\\n'
-    ls /proc/$pid/fd | wc -l
+    echo $(($(ls /proc/$pid/fd | wc -l) - $({_COUNT_SMBD_SOCKETS})))
     ls -d /proc/[0-9]* | wc -l
     find {DATABASE_DIR} -type f | wc -l
     du -sk {DATABASE_DIR} | cut -f1"""
