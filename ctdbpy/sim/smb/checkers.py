@@ -3,7 +3,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Hashable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -35,6 +35,8 @@ class Scene:
     services: ServiceFaults
     #: The time that a lost carrier may last before clients have to move.
     carrier_wait_s: float
+    #: By two pnns: whether packets pass between them. A link outlasts a cut by `PauseTolerance`.
+    reaches: Callable[[int, int], bool]
     #: Faults and commands overlap. Lists of connections may be lost then, as in a plain failover.
     is_stormy: bool = False
     #: The connections that have been in the lists of all nodes.
@@ -214,7 +216,8 @@ class SickBackendLosesClients(SmbChecker):
 class ClientsWorkAgain(SmbChecker):
     """When a new client would be served at an address, its old clients soon are, as in a plain failover.
 
-    A backend without a carrier counts as a node that has the address without a carrier.
+    A backend without a carrier counts as a node that has the address without a carrier. If the node that
+    has the address cannot forward, its backend can prove that only while the two reach each other.
     """
 
     def flaws(
@@ -224,10 +227,13 @@ class ClientsWorkAgain(SmbChecker):
             addresses = {mount.address, *(each.address for each in mount.sockets)}
             if not addresses <= holders.keys():
                 continue
-            backends = (
-                each for each in members for one in addresses if mount.client in each.kept.get(one, ())
-            )
-            if not all(each.has_carrier for each in backends):
+            paths = [
+                (each, holders[one])
+                for each in members
+                for one in addresses
+                if mount.client in each.kept.get(one, ())
+            ]
+            if any(self._has_to_wait(backend, holder) for backend, holder in paths):
                 continue
             key = (mount, *(holders[each] for each in sorted(addresses)))
             if mount.is_retransmitting:
@@ -236,9 +242,17 @@ class ClientsWorkAgain(SmbChecker):
                 if not socket.is_open_on_server and socket in self.scene.listed:
                     yield (socket, key), f"the client of {socket} is not told that it has ended", SETTLE_S
 
+    def _has_to_wait(self, backend: SmbHost, holder: SmbHost) -> bool:
+        if not backend.has_carrier:
+            return True
+        return holder.filters_sources and not self.scene.reaches(backend.pnn, holder.pnn)
+
 
 class ForwardedAreListed(SmbChecker):
-    """All nodes have the kept connections in their tickle lists."""
+    """All nodes have the kept connections in their tickle lists.
+
+    A node learns of a new connection only when the backend reaches it.
+    """
 
     def flaws(
         self, members: Sequence[SmbHost], holders: Mapping[str, SmbHost]
@@ -250,7 +264,9 @@ class ForwardedAreListed(SmbChecker):
                 missing = [each.pnn for each in members if not self._lists(each.node, socket)]
                 if not missing:
                     self.scene.listed.add(socket)
-                elif socket.address in host.kept:
+                elif socket not in self.scene.listed:
+                    missing = [pnn for pnn in missing if self.scene.reaches(host.pnn, pnn)]
+                if missing and socket.address in host.kept:
                     # TickleUpdateInterval is 2 s in these runs.
                     yield socket, f"nodes {missing} do not list {socket}", SETTLE_S + 2
 

@@ -66,7 +66,12 @@ class SmbCluster(SimCluster):
         self.addresses = [each.address for each in self._public]
         self.mounts: list[Mount] = []
         self.scene = checkers.Scene(
-            self.hosts, self.mounts, self.samba, self.services, self._tunables.pause_tolerance
+            self.hosts,
+            self.mounts,
+            self.samba,
+            self.services,
+            self._tunables.pause_tolerance,
+            self.network.reaches,
         )
         self.losses = checkers.NoNeedlessLoss(self.history, self.scene)
         self._sick = checkers.SickBackendLosesClients(self.history, self.scene)

@@ -157,6 +157,17 @@ def test_a_later_node_whose_port_filters_sources_ends_forwarding():
     scene.move(scene.third, wait_s=3).assert_reconnected()
 
 
+def test_a_later_node_whose_port_filters_sources_is_found_out_after_an_outage_of_the_private_network():
+    scene = moved(tolerance_s=10)
+    scene.third.filters_sources = True
+    scene.move(scene.third, wait_s=0.5).act("switch", scene.old, 7)
+    assert not scene.smbd.is_dead
+    scene.allow_loss()
+    scene.cluster.repair()
+    scene.run(3)
+    scene.assert_reconnected()
+
+
 def test_one_failed_probe_through_a_later_node_cuts_no_client():
     scene = moved()
     scene.third.filters_sources = True
@@ -364,6 +375,16 @@ def test_a_connection_that_the_forwarder_has_missed_is_listed_again():
     connections.remove(socket.endpoints)
     scene.run(3.5)
     assert connections.tickles(SockAddr(scene.address)).connections == (socket.endpoints,)
+
+
+def test_a_connection_from_an_outage_of_the_private_network_is_listed_after_it():
+    scene = moved(tolerance_s=10)
+    scene.act("switch", scene.old, 0.1)
+    (socket,) = scene.add_mount(WRITER).sockets
+    scene.run(7)
+    scene.cluster.repair()
+    scene.run(3)
+    assert socket in scene.cluster.scene.listed
 
 
 def test_a_node_that_has_only_just_got_the_address_configured_lists_the_kept_connections():
