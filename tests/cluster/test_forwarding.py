@@ -271,7 +271,9 @@ def test_the_routes_of_an_address_stay_until_its_last_client_has_left(move):
             lab.shell(move.aside, "ctdb ipreallocate")
             assert move.address in lab.shell(move.backend, "ip rule")
             move.forward(source=FAR)
-            lab.shell(move.aside, "ctdb ipreallocate")
+            # A takeover run could give the address back to the backend, for balance.
+            lab.shell(move.backend, "ctdb event run 30 legacy ipreallocated")
+            assert move.keeps(move.backend)
             move.assert_held()
             move.holder.close()
             lab.wait_for(move.backend, f"! ip rule | grep {move.address}", timeout_s=30)
