@@ -1,2 +1,2 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The receivers of alerts, and the delivery to them. `alerts` decides what they are told."""
+"""Alerts: which messages are due, their receivers, and the delivery to them."""

@@ -1,2 +1,2 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Takes a node out of service without cutting off its clients."""
+"""Takes a node out of service without cutting off its clients: drains and rolling upgrades."""

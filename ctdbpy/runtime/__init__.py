@@ -1,2 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Building blocks for the event handlers of all services."""
+"""Runs the events, jobs and node actions that subjects declare, and gives them building blocks.
+
+It imports no subject. Start with `declarations` and `node`.
+"""

@@ -13,7 +13,7 @@ from ctdbpy.config.schema.settings import load_ctdb_conf
 from ctdbpy.config.schema.table import SETTINGS
 from ctdbpy.config.yaml.reader import read_cluster
 from ctdbpy.wire.tunables import Tunables
-from tests.tidy.tree import ROOT
+from tests.tidy.tree import ROOT, subject_sources
 
 ETC = ROOT / "etc"
 
@@ -92,6 +92,6 @@ def test_every_example_script_option_is_read_by_a_script() -> None:
     uncommented = re.sub(r"^# (CTDB_\w+=\S.*?)(\t\t# e\.g\.)?$", r"\1", text, flags=re.MULTILINE)
     options = [name for _, name, _ in parse_script_options(uncommented, "script.options", "/etc/ctdb")]
     assert len(options) > 40
-    scripts = [*(ROOT / "eventscripts").glob("*.script"), *(ROOT / "ctdbpy" / "services").rglob("*.py")]
+    scripts = [*(ROOT / "eventscripts").glob("*.script"), *subject_sources()]
     read = "".join(path.read_text() for path in scripts)
     assert [name for name in options if not re.search(rf"\b{name}\b", read)] == []

@@ -41,8 +41,8 @@ THIRD_PARTIES = {
     "grpc": {"api", "admin"},
     "pyroute2": {"host"},
     "click": {"cli"},
-    "jeepney": {"services"},
-    "apprise": {"services"},
+    "jeepney": {"servers"},
+    "apprise": {"alerts"},
     "impacket": {"admin", "lab"},
     "prometheus_client": {"api", "cache"},
 }

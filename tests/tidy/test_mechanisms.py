@@ -23,3 +23,23 @@ def test_one_module_runs_testparm() -> None:
 
 def test_modules_that_find_smb_conf_leave_the_writing_to_conf_files() -> None:
     assert not modules_with(r"\bmain_file\(\)", r"\brewrite_file\b")
+
+
+def test_only_what_receives_an_event_makes_one() -> None:
+    assert modules_with(r"runtime\.event import Event", r"(?<![\w.])Event\(") == {
+        "runtime/run_event.py",
+        "servers/storage/mount_watcher.py",
+    }
+
+
+def test_nothing_stands_in_for_a_node_action() -> None:
+    assert not modules_with(r"\bSimpleNamespace\(name=")
+    assert all(
+        name.endswith(("/subject.py", "/declarations.py")) for name in modules_with(r'= Action\(\s*"\w+\.')
+    )
+
+
+def test_the_environment_is_changed_only_for_child_processes() -> None:
+    changing = modules_with(r"os\.environb?(\[[^]]*\] =|\.(update|clear|pop|setdefault)\()|del os\.environ")
+    for_grpc = {"api/server.py", "cache/__main__.py"}
+    assert changing == {"runtime/options.py", "agent/children.py", "admin/migration/agent.py", *for_grpc}

@@ -61,3 +61,9 @@ def modules(*folders: str) -> list[Path]:
 def syntax(path: Path) -> ast.Module:
     """A Python module's syntax tree."""
     return ast.parse(text(path), str(path))
+
+
+def subject_sources() -> list[Path]:
+    """The modules of all packages that event scripts run."""
+    packages = ("runtime", "servers", "nas", "system", "alerts", "backup", "maintenance")
+    return [ROOT / path for package in packages for path in modules(f"ctdbpy/{package}")]

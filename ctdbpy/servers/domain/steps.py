@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The node actions behind `ctdbctl domain`. `admin.domain` runs them in order."""
+"""The node actions behind `ctdbctl domain`. `admin.nas.domain_change` runs them in order."""
 
 from __future__ import annotations
 

@@ -24,12 +24,12 @@ from ctdbpy.waiting import readable
 # pytest has threads, but the jobs take none of their locks.
 pytestmark = pytest.mark.filterwarnings("ignore:.*fork.*:DeprecationWarning")
 
-JOB = Job("test", timeout_s=60, retry_s=600)
+JOB = Job("test", lambda: report_option, timeout_s=60, retry_s=600)
 
 
 @pytest.fixture
 def node(tmp_path_factory):
-    """That of a node whose agent is this process."""
+    """A node whose agent is this process."""
     directory = tmp_path_factory.mktemp("a")
     files = AgentFiles(directory / "socket")
     files.create()
@@ -40,7 +40,9 @@ def node(tmp_path_factory):
 
 
 def run_until_idle(node, function, job=JOB, daemon="1 1"):
-    runner = JobRunner(AgentFiles.of(node), {job: function}, daemon, on_report=lambda: None)
+    runner = JobRunner(
+        AgentFiles.of(node), [replace(job, function=lambda: function)], daemon, on_report=lambda: None
+    )
     runner.poll(())
     while runner.pidfds:
         runner.poll(readable(runner.pidfds, runner.deadline_s - time.monotonic()))

@@ -45,8 +45,8 @@ from ctdbpy.runtime import service_control
 from ctdbpy.runtime.node import Node
 from ctdbpy.runtime.service_control import Daemon
 home, process, command = sys.argv[1:]
-event = Node(Path("/etc/ctdb"), Path(home), {"CTDB_SERVICE_MANAGER": "commands"}, is_starting=True)
-service_control.restart(event, Daemon(("stub",), ("sh", "-c", command), process))
+node = Node(Path("/etc/ctdb"), Path(home), {"CTDB_SERVICE_MANAGER": "commands"}, is_starting=True)
+service_control.restart(node, Daemon(("stub",), ("sh", "-c", command), process))
 """
 
 

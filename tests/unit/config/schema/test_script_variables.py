@@ -17,6 +17,7 @@ from ctdbpy.config.schema.script_variables import (
     why_invalid,
     why_unknown,
 )
+from tests.tidy.tree import subject_sources
 
 ROOT = Path(__file__).resolve().parents[4]
 #: Set by the daemon or by the scripts themselves, not by an administrator.
@@ -37,7 +38,7 @@ OWN = {
 
 
 def sources() -> Iterator[Path]:
-    yield from (ROOT / "ctdbpy" / "services").rglob("*.py")
+    yield from subject_sources()
     yield from (path for path in (ROOT / "eventscripts").iterdir() if path.is_file())
 
 
@@ -49,7 +50,7 @@ def test_the_table_lists_the_options_that_scripts_read() -> None:
 @pytest.mark.release
 def test_numbers_have_the_same_bounds_as_in_the_services() -> None:
     found = 0
-    for path in (ROOT / "ctdbpy" / "services").rglob("*.py"):
+    for path in subject_sources():
         for node in ast.walk(ast.parse(path.read_text())):
             match node:
                 case ast.Call(ast.Attribute(attr="option_int"), [ast.Constant(str(name)), *_], keywords):

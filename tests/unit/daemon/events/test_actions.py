@@ -17,10 +17,9 @@ from ctdbpy.core.effects import RunAction
 from ctdbpy.daemon.events.actions import ActionRunner
 from ctdbpy.errors import ClientError, ServiceError
 from ctdbpy.host.process.children import Children
-from ctdbpy.runtime.declarations import REGISTRY
+from ctdbpy.runtime import run_action
 from ctdbpy.runtime.node_actions import run_on_node, run_on_nodes
 from ctdbpy.servers.storage.subject import MEASURE_SPACE
-from ctdbpy.services import run_action
 from ctdbpy.wire.controls import Control
 
 
@@ -44,10 +43,9 @@ def test_each_node_answers_or_is_named_with_its_error(make, tmp_path):
             connection.ask(Control.RUN_ACTION, "[" * 20000)
 
 
-def test_an_action_that_needs_trust_is_refused_over_a_plain_link(monkeypatch):
-    monkeypatch.setitem(REGISTRY, "space.measure", replace(MEASURE_SPACE, needs_trust=True))
+def test_an_action_that_needs_trust_is_refused_over_a_plain_link():
     with pytest.raises(ServiceError, match="without TLS"):
-        run_action._run(b'{"action": "space.measure", "arguments": {"paths": []}}', is_trusted=False)
+        run_action._run(b'{"action": "host.cluster-file", "arguments": {}}', is_trusted=False)
 
 
 def test_queries_that_hang_do_not_block_other_actions(tmp_path, monkeypatch):
@@ -82,7 +80,7 @@ def test_queries_that_hang_do_not_block_other_actions(tmp_path, monkeypatch):
 )
 def test_the_reply_is_only_the_result_or_the_error(body, reply):
     program = (
-        "import os; from ctdbpy.services import run_action\n"
+        "import os; from ctdbpy.runtime import run_action\n"
         f"def run(request, is_trusted): {body}\n"
         "run_action._run = run; run_action.main()"
     )
