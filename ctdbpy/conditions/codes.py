@@ -461,6 +461,22 @@ LINK_REFUSED: Final = _code(
     "The other node cannot prove that it has the cluster key.",
     subject="peer",
 )
+RELEASE_TOO_OLD: Final = _code(
+    "release_too_old",
+    _ERROR,
+    "node {peer} runs release {release}, and this release runs only beside {oldest} or later",
+    "The link with that node is refused. A daemon that has just started does not lead until that node is "
+    "stopped.",
+    "upgrade the cluster to {oldest} first, or stop ctdbpyd on all nodes and upgrade them together",
+    subject="peer",
+)
+DAEMON_TOO_OLD: Final = _code(
+    "daemon_too_old",
+    _ERROR,
+    "this host runs ctdbpyd {release}, and this release runs only beside {oldest} or later",
+    "A rolling upgrade would mix releases that cannot share a cluster.",
+    "upgrade the cluster to {oldest} first, or stop ctdbpyd on all nodes and upgrade them together",
+)
 CLUSTER_KEY_FAILING: Final = _code(
     "cluster_key_failing", _WARNING, "{error}", "The node cannot read, fetch or change its cluster keys."
 )

@@ -54,11 +54,11 @@ from ctdbpy.core.membership.graceful_leave import GracefulLeave
 from ctdbpy.core.membership.lease import NodeLease
 from ctdbpy.core.membership.links import PeerLinks
 from ctdbpy.core.membership.notifications import MembershipNotifier
-from ctdbpy.core.membership.older_releases import OlderReleases
 from ctdbpy.core.membership.profiles import NodeProfiles
 from ctdbpy.core.membership.promptness import Promptness
 from ctdbpy.core.membership.quorum_config import QuorumStore
 from ctdbpy.core.membership.rejected_heartbeats import RejectedHeartbeats
+from ctdbpy.core.membership.releases import ReleaseCheck
 from ctdbpy.core.messaging.process_checks import ProcessChecks
 from ctdbpy.core.messaging.remote_processes import RemoteProcesses
 from ctdbpy.core.messaging.routing import ControlRouter
@@ -133,7 +133,7 @@ class Components:
             lambda reason: self.addresses.request_run(reason),
         )
         self.profiles = NodeProfiles(state)
-        self.older_releases = OlderReleases(state, self.runner, self.routing)
+        self.releases = ReleaseCheck(state, self.runner, self.routing, self.link_down)
         self.keys = ClusterKeys(state, self.runner, self.routing)
         self.rejected_heartbeats = RejectedHeartbeats(state)
         self.quorum_store = QuorumStore(state)
@@ -323,6 +323,7 @@ class Components:
     def link_up(self, pnn: int) -> None:
         """The link to a node is up."""
         self.links.link_up(pnn)
+        self.releases.link_up(pnn)
         self.election.link_up(pnn)
         self.connections.link_up(pnn)
         self.forwarder.link_up(pnn)
@@ -396,6 +397,7 @@ class Components:
         # First, because the node that takes over these addresses waits only briefly until they are dropped
         # here.
         self.addresses.reconcile()
+        self.releases.reconcile()
         if self._has_sites or self.state.sites.remote:
             self._reconcile_sites()
         self.histories.reconcile()
@@ -403,7 +405,6 @@ class Components:
         self.arbiter.reconcile()
         self.pending_fences.reconcile()
         self.profiles.reconcile()
-        self.older_releases.reconcile()
         self.keys.reconcile()
         self.cluster_pause.reconcile()
         self.freezes.reconcile()

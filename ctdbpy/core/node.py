@@ -140,7 +140,9 @@ class Node:
                 return self._is_quiet(control.opcode)
             case inputs.MessageArrived(pnn, srvid, data):
                 listener = self.state.listener(srvid)
-                if listener is not None:
+                # A refused node may have announced itself as the leader just before its link was closed.
+                is_refused = pnn in self.state.too_old and pnn not in self.state.linked
+                if listener is not None and not is_refused:
                     listener(pnn, data)
             case inputs.LinkUp(pnn):
                 if not components.links.needs_version_check(pnn):

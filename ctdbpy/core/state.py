@@ -300,8 +300,8 @@ class State:
         #: As the administrator has set them, and as they are in effect (`wire.timeouts`).
         self.configured_tunables = config.tunables
         self.tunables = extended(config.tunables)
-        #: The PauseTolerance in effect is at most this (`membership.older_releases`). None: no limit.
-        self.tolerance_limit_s: int | None = None
+        #: By pnn: why a node that runs is refused for its release (`membership.releases`).
+        self.too_old: dict[int, Condition] = {}
         #: An earlier, longer `heartbeat_timeout_s`, and until when leases of that length may last.
         self._previous_timeout = (0.0, 0.0)
         self.log_level = config.log_level
@@ -441,6 +441,8 @@ class State:
             return _IS_INACTIVE
         if not int.__and__(self.capabilities, _RECMASTER):
             return _LACKS_CAPABILITY
+        if self.too_old and self.runstate < RunState.STARTUP:
+            return self.too_old[min(self.too_old)]
         is_cut_off = bool(self._main_others) and self.linked <= self.sites.remote
         return (
             self.lock.doubt
@@ -627,8 +629,6 @@ class State:
         """Use these tunables from now on."""
         before_s = self.heartbeat_timeout_s
         self.configured_tunables = tunables
-        if self.tolerance_limit_s is not None and self.tolerance_limit_s < tunables.pause_tolerance:
-            tunables = tunables.replaced("PauseTolerance", self.tolerance_limit_s)
         self.tunables = extended(tunables)
         if self._configured_timeout_s < before_s:
             self._previous_timeout = (before_s, self.now_s + before_s)

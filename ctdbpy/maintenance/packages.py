@@ -10,7 +10,7 @@ import hashlib
 import json
 import re
 import shlex
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -122,36 +122,16 @@ class Host:
         return f"node {self.pnn}"
 
     @contextmanager
-    def locked(self) -> Iterator[Callable[[], None]]:
-        """Exclude other upgrades. The lock ends with this process, and the staged package is then removed.
-
-        Yields a function that kills winbindd without a new login. On a drained node, winbindd waits for
-        frozen databases, and each login waits for winbindd. 49.winbind prevents that, but not in the
-        releases up to 0.3.0, which a node may still run when it is drained.
-        """
+    def locked(self) -> Iterator[None]:
+        """Exclude other upgrades. The lock ends with this process, and the staged package is then removed."""
         script = (
             f"exec 9>{_LOCK}; flock -w 5 9 || {{ echo 'another upgrade is running' >&2; exit 1; }}; "
-            "while echo ready && read -r _; do systemctl kill -s KILL winbind 2>/dev/null || true; done; "
-            f"rm -rf {_STAGE}"
+            f"echo ready; cat >/dev/null; rm -rf {_STAGE}"
         )
         session = ssh.Session(ssh.Host.at(self.address), shlex.join(["sh", "-ec", script]))
-
-        def wait_ready(what: str) -> None:
-            try:
-                while readable([session], ssh.QUERY_TIMEOUT_S):
-                    if b"ready" in session.receive():
-                        return
-            except EOFError as error:
-                raise ClientError(f"cannot {what} on {self.title}: {error}") from None
-            raise ClientError(f"cannot log in on {self.title}: it does not answer")
-
-        def kill_winbindd() -> None:
-            session.send("")
-            wait_ready("stop winbindd")
-
         try:
-            wait_ready("begin")
-            yield kill_winbindd
+            self._wait_ready(session)
+            yield
         finally:
             session.close_input()
             session.wait(ssh.QUERY_TIMEOUT_S)
@@ -239,6 +219,15 @@ class Host:
             "restart the API and the exporter",
             f"systemctl try-restart ctdbpy-api ctdbpy-exporter; rm -rf {MARKER} {_STAGE}",
         )
+
+    def _wait_ready(self, session: ssh.Session) -> None:
+        try:
+            while readable([session], ssh.QUERY_TIMEOUT_S):
+                if b"ready" in session.receive():
+                    return
+        except EOFError as error:
+            raise ClientError(f"cannot begin on {self.title}: {error}") from None
+        raise ClientError(f"cannot log in on {self.title}: it does not answer")
 
     def _copy(self, package: Package) -> None:
         script = f"rm -rf {_STAGE}; mkdir {_STAGE}; cd {_STAGE}; cat >ctdbpy.deb; dpkg-deb -x ctdbpy.deb root"

@@ -38,6 +38,7 @@ from ctdbpy.wire.cluster_keys import ClusterKey
 from ctdbpy.wire.constants import NodeFlag, flag_names
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.maintenance import CLIENTS_TIMEOUT_S
+from ctdbpy.wire.releases import OLDEST_PEER, is_too_old
 from ctdbpy.wire.script_reports import format_advice
 
 #: How long the cluster has to settle after a node has restarted or resumed.
@@ -90,7 +91,6 @@ class RollingUpgrade:
         self._own_pnn: int | None = None
         self._reboot = reboot
         self._has_rebooted = False
-        self._kill_winbindd: dict[Host, Callable[[], None]] = {}
         #: This host, if it is drained and only its reboot is left. That ends this process, so the caller
         #: begins it.
         self.own_reboot: Host | None = None
@@ -109,7 +109,7 @@ class RollingUpgrade:
                 if not each.flags & NodeFlag.DELETED
             ]
             for host in hosts:
-                self._kill_winbindd[host] = locks.enter_context(host.locked())
+                locks.enter_context(host.locked())
             if self._samba:
                 self._warn_of_ceph_new(cluster)
             found = {host: host.inspect() for host in hosts}
@@ -216,6 +216,9 @@ class RollingUpgrade:
             raise ClientError(
                 f"node {host.pnn} has the newer version {installed.version}; CHANGELOG.md says how to go back"
             )
+        if self._package and is_too_old(installed.version):
+            refusal = codes.RELEASE_TOO_OLD(peer=host.pnn, release=installed.version, oldest=OLDEST_PEER)
+            raise ClientError(f"{refusal}; {refusal.repair}")
         if not installed.is_unit_active and not installed.is_unfinished:
             raise ClientError(f"the systemd unit ctdbpyd does not run on node {host.pnn}")
         samba = host.find_samba_patch() if self._samba else ""
@@ -283,7 +286,6 @@ class RollingUpgrade:
             if pnn in connected(cluster.nodes()):
                 self._progress(f"{prefix}: draining")
                 self._drain(cluster, plan, prefix)
-                self._kill_winbindd[host]()
         if self._package and not self._has_package(host.inspect()):
             self._progress(f"{prefix}: installing {self._package.version}")
             host.install()

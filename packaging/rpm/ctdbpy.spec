@@ -46,6 +46,17 @@ rm %{buildroot}/usr/share/ctdb/ctdbpy-files
 ls %{buildroot}/etc/ctdb/events/legacy >%{buildroot}/usr/share/ctdb/default-scripts
 rm %{buildroot}/etc/ctdb/events/legacy/*
 
+%pre
+# Refuse to replace a release that runs, and is too old to share a cluster with this one.
+if [ "$1" -gt 1 ] && [ -d /run/systemd/system ] && systemctl is-active --quiet ctdbpyd.service; then
+    release=$(ctdbctl --version | cut -d ' ' -f 2)
+    case $release in 0.[123].*)
+        echo "ctdbpy: this host runs ctdbpyd $release, and this release runs only beside 0.4 or later" >&2
+        echo "ctdbpy: upgrade the cluster to 0.4 first, or stop ctdbpyd on all nodes and upgrade them together" >&2
+        exit 1
+    esac
+fi
+
 %post
 if [ "$1" -eq 1 ] && [ -z "$(ls /etc/ctdb/events/legacy)" ]; then
     while read -r name; do
@@ -54,12 +65,6 @@ if [ "$1" -eq 1 ] && [ -z "$(ls /etc/ctdb/events/legacy)" ]; then
 fi
 if [ "$1" -gt 1 ]; then %{environment}/bin/python -I -m ctdbpy.services.nfs.downgrade undo || true; fi
 if [ -d /run/systemd/system ]; then systemctl daemon-reload || true; fi
-
-%triggerprein -- ctdbpy < 0.4
-# The trigger also runs before an upgrade from such a release, which lacks the module.
-if %{environment}/bin/python -I -c 'import ctdbpy.services.nfs.downgrade' 2>/dev/null; then
-    %{environment}/bin/python -I -m ctdbpy.services.nfs.downgrade prepare
-fi
 
 %preun
 # A single server goes back to its own Samba. If it cannot, nothing is removed.

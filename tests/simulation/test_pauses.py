@@ -9,7 +9,6 @@ import pytest
 
 from ctdbpy.core import state as core_state
 from ctdbpy.core.leader import monitor
-from ctdbpy.core.membership import profiles
 from ctdbpy.core.membership.election.lock_consistency import LockConsistency
 from ctdbpy.core.state import State
 from ctdbpy.sim.cluster import SimCluster
@@ -189,35 +188,6 @@ def test_a_node_that_was_left_out_before_is_not_waited_for() -> None:
     cluster.nodes[leader.pnn - 2].crash()
     cluster.world.run(1)
     assert not leader.node.state.is_recovering
-
-
-@pytest.mark.release
-def test_nodes_use_the_tolerance_of_an_older_release_until_it_is_upgraded(monkeypatch) -> None:
-    cluster = running(3)
-    old, *new = cluster.nodes
-    own_profile = profiles.own_profile
-
-    def older_profile(state: State):
-        with monkeypatch.context() as patch:
-            if state.pnn == old.pnn:
-                patch.setattr(
-                    profiles, "FEATURES", tuple(set(profiles.FEATURES) - {profiles.TOLERANT_DEFAULT})
-                )
-            return own_profile(state)
-
-    def tolerances_after_a_restart(seconds: int) -> set[int]:
-        old.crash()
-        old.boot()
-        cluster.send_control(old, Control.SET_TUNABLE, TunableValue("PauseTolerance", seconds).pack())
-        cluster.world.run(8)
-        return {node.node.state.tunables.pause_tolerance for node in new}
-
-    monkeypatch.setattr(profiles, "own_profile", older_profile)
-    assert tolerances_after_a_restart(0) == {0}
-    assert tolerances_after_a_restart(20) == {TOLERANCE_S}
-    assert tolerances_after_a_restart(3) == {3}
-    monkeypatch.undo()
-    assert tolerances_after_a_restart(0) == {TOLERANCE_S}
 
 
 def lower_tolerance_and_lose_a_node() -> None:

@@ -17,8 +17,7 @@ def uses_ranges(cluster):
 
 
 @pytest.mark.release
-@pytest.mark.parametrize("remote", [0, 1])
-def test_a_node_of_an_older_release_turns_ranges_off_until_it_is_upgraded(remote, monkeypatch):
+def test_a_node_without_ranges_turns_them_off_until_it_is_replaced(monkeypatch):
     older, has_feature = set(), State.has_feature
     monkeypatch.setattr(
         State,
@@ -27,7 +26,7 @@ def test_a_node_of_an_older_release_turns_ranges_off_until_it_is_upgraded(remote
             has_feature(self, pnn, feature) and not (feature == KEY_RANGES and pnn in older)
         ),
     )
-    cluster = SimCluster(1, nodes=3 + remote, remote=remote, clients=2, files=True)
+    cluster = SimCluster(1, nodes=3, clients=2, files=True)
     cluster.boot()
     last = cluster.nodes[-1]
     for is_older in (True, False):

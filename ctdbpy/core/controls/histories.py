@@ -6,19 +6,15 @@ Source: docs/decisions/024.
 
 from __future__ import annotations
 
-from dataclasses import replace
-
 from ctdbpy.core.components import Components
 from ctdbpy.core.controls.handlers import Handler, attached_database, with_database
 from ctdbpy.core.effects import LogLevel
 from ctdbpy.core.inputs import KeptCopiesListed
 from ctdbpy.core.messaging.requests import OK, ControlReply, ControlRequest, refuse
-from ctdbpy.core.records.ancestry import UNREADABLE
 from ctdbpy.core.state import Database
 from ctdbpy.wire.codecs import Text
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.histories import DbHistory
-from ctdbpy.wire.profiles import VERIFIED_COPIES
 
 
 async def _get_copy(components: Components, request: ControlRequest, database: Database) -> ControlReply:
@@ -26,9 +22,6 @@ async def _get_copy(components: Components, request: ControlRequest, database: D
         if components.state.is_inactive and not database.is_frozen:
             await components.freezes.freeze(database)
         copy = await components.histories.describe(database)
-        if copy.is_damaged and not components.state.has_feature(request.pnn, VERIFIED_COPIES):
-            # That leader knows no damage. But it prefers the copy of any member that has more commits.
-            copy = replace(copy, content=UNREADABLE, is_complete=False)
         return ControlReply(data=copy.pack())
 
     if database.is_volatile:

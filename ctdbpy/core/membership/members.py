@@ -46,7 +46,7 @@ def announced_members(state: State, leader: int, vnnmap: VnnMap) -> set[int]:
 def presumed_members(state: State, leader: int) -> set[int]:
     """The nodes that may be members although `leader` has not named them.
 
-    A leader without a profile runs ctdbd or release 0.1.0: it recovers all active nodes, and announces
+    A leader without a profile runs ctdbd: it recovers all active nodes, and announces
     nothing. A node that has the lmaster role and is not in the map has connected too late for that.
     """
     if leader in state.profiles:

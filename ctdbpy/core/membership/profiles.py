@@ -50,7 +50,8 @@ LOCK_VALUE: Final = "lock-value"
 TOLERANT_DEFAULT: Final = "tolerant-default"
 #: Feature: the node knows the lmasters of ranges of keys.
 KEY_RANGES: Final = "key-ranges"
-#: What this release can do and older ones cannot, one word each.
+#: What this release can do and ctdbd or older releases cannot, one word each. A word stays for as long as a
+#: release that may run beside this one looks for it.
 FEATURES: Final = (
     QUORUM_CONFIGS,
     EMPTY_COPIES,

@@ -90,7 +90,7 @@ class Term:
 
     @classmethod
     def parse(cls, text: str) -> Self | None:
-        """Read what `text` returns. None for any other text: ctdbd and earlier releases have no terms."""
+        """Read what `text` returns. None for any other text: ctdbd has no terms."""
         words = text.split()
         if len(words) != 3 or not all(word.isascii() and word.isdecimal() for word in words):
             return None

@@ -84,7 +84,7 @@ def compare(one: Copy, other: Copy) -> Relation:
 def choose(copies: Mapping[int, Copy], verifying: Collection[int] = ()) -> int:
     """The node whose copy all nodes get: the one of the highest rank, or a descendant of that.
 
-    verifying: the nodes that would have noticed damage. Those of earlier releases do not.
+    verifying: the nodes that would have noticed damage. ctdbd does not.
     """
     copies = {pnn: each for pnn, each in copies.items() if not _is_replaceable(each, copies)}
     ranked = sorted(

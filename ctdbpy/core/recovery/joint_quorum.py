@@ -16,7 +16,7 @@ from typing import Final
 
 from ctdbpy.conditions import codes
 from ctdbpy.core.membership.election.cluster_lock import ClusterLock
-from ctdbpy.core.quorum import ARBITERS, QUORUM_CONFIGS, Quorum, QuorumConfig, QuorumRule, parse_quorum_config
+from ctdbpy.core.quorum import QUORUM_CONFIGS, Quorum, QuorumConfig, QuorumRule, parse_quorum_config
 from ctdbpy.core.recovery.control_round import ControlRound, RecoveryError
 from ctdbpy.core.state import State
 from ctdbpy.wire.codecs import Str0
@@ -150,8 +150,6 @@ class JointQuorum:
         legacy = [
             pnn for pnn in connected if pnn not in self._capable_nodes() and pnn not in state.sites.remote
         ]
-        if incoming.arbiter:
-            legacy += [pnn for pnn in self._capable_nodes() if not state.has_feature(pnn, ARBITERS)]
         if legacy:
             return (
                 f"node {_format_pnns(legacy)} runs a release that cannot take part in the change; upgrade it"

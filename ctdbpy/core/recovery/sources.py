@@ -26,7 +26,7 @@ from ctdbpy.wire.codecs import U32, U64, StructureCodec
 from ctdbpy.wire.constants import LMASTER_ANY
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.histories import Content, Copy
-from ctdbpy.wire.profiles import HISTORIES, UNDECIDED_COPIES, VERIFIED_COPIES
+from ctdbpy.wire.profiles import HISTORIES
 from ctdbpy.wire.records import REC_BUFFER_HEADER
 from ctdbpy.wire.structures import PullDbExt
 
@@ -38,7 +38,7 @@ _COPY: Final = StructureCodec[Copy](Copy)
 
 
 def has_histories(state: State, pnn: int) -> bool:
-    """False if the node runs ctdbd or an earlier release."""
+    """False if the node runs ctdbd."""
     return pnn == state.pnn or state.has_feature(pnn, HISTORIES)
 
 
@@ -109,11 +109,8 @@ class SourceSelector:
             copies[pnn] = Copy(
                 await self._content(db_id, seqnum, pulled[pnn]), is_complete=is_member and own.is_damaged
             )
-        state = controls.state
-        best = choose(copies, [pnn for pnn in copies if state.has_feature(pnn, VERIFIED_COPIES)])
-        all_can_wait = all(
-            state.has_feature(pnn, UNDECIDED_COPIES) for pnn in (*copies, *self._without_histories)
-        )
+        best = choose(copies, [pnn for pnn in copies if has_histories(controls.state, pnn)])
+        all_can_wait = not self._without_histories
         if all_can_wait and len(copies) == len(self.with_histories) and is_undecided(copies.values()):
             self.undecided.add(db_id)
         for pnn, records in pulled.items():

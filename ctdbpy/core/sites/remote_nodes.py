@@ -20,7 +20,7 @@ from typing import Final
 from ctdbpy.conditions import codes
 from ctdbpy.core.effects import LogLevel
 from ctdbpy.core.jobs import Jobs
-from ctdbpy.core.membership.profiles import KEY_RANGES, was_shut_out
+from ctdbpy.core.membership.profiles import was_shut_out
 from ctdbpy.core.messaging.routing import DISCONNECTED, TIMED_OUT, ControlRouter
 from ctdbpy.core.procedures import Procedure, Promise, Runner
 from ctdbpy.core.records.commit_numbers import read_commit_number
@@ -299,11 +299,6 @@ class RemoteNodes:
     ) -> None:
         """Give the node the map, empty volatile databases, and the leader's copies of all others."""
         state = self._state
-        if state.has_ranges and not state.has_feature(pnn, KEY_RANGES):
-            self.reason = (
-                self.reason or f"remote node {pnn} runs an older release, which finds lmasters in another way"
-            )
-            raise RecoveryError(self.reason)
         steps = [
             (Control.STAND_BY, U64.pack(0)),
             (Control.START_RECOVERY, b""),

@@ -45,9 +45,12 @@ from ctdbpy.diagnosis.checks.registry import Scope, check, run_checks
 from ctdbpy.diagnosis.checks.second_path import fixed_addresses
 from ctdbpy.errors import ConfigError, ProgramError
 from ctdbpy.host.interface_script import skipped_code_warnings
+from ctdbpy.host.process.package_snapshot import find_release
+from ctdbpy.host.process.pidfile import find_holder
 from ctdbpy.programs import run_program
 from ctdbpy.servers.api import api_server
 from ctdbpy.servers.storage import mount_options
+from ctdbpy.wire.releases import OLDEST_PEER, is_too_old
 from ctdbpy.wire.script_reports import CONDITIONS_VARIABLE, TROUBLE_PREFIX, parse_output
 
 _SCRIPT_TIMEOUT_S: Final = 20.0
@@ -143,6 +146,17 @@ def _check_values(host: Host) -> Iterator[Finding]:
     """The cluster lock, the interfaces, and values that endanger the service."""
     yield from map(invalid, (*host_problems(host.configuration), *configuration_errors(host.configuration)))
     yield from map(doubtful, host_warnings(host.configuration))
+
+
+@check(Host, Scope.CONFIG_IN_USE)
+def _check_running_release(host: Host) -> Iterator[Finding]:
+    """`cluster upgrade` of each release has the new package run this check before it drains any node."""
+    paths = host.configuration.paths
+    if (pid := find_holder(paths.pidfile)) is None:
+        return
+    release = find_release((paths.run, paths.state, paths.volatile), pid)
+    if is_too_old(release):
+        yield finding(codes.DAEMON_TOO_OLD(release=release, oldest=OLDEST_PEER))
 
 
 @check(Host, Scope.INIT)

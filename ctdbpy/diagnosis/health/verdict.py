@@ -52,6 +52,7 @@ _INTERFACE_FAULTS: Final = (codes.INTERFACE_DOWN, codes.INTERFACE_MISSING, codes
 _CAUSES_OF_FLAGS: Final = (
     codes.LINK_DOWN,
     codes.LINK_REFUSED,
+    codes.RELEASE_TOO_OLD,
     codes.WRONG_MTU,
     codes.DATABASE_LOCKED,
     codes.REMOTE_NODE_FAILING,

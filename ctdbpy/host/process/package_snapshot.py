@@ -9,9 +9,11 @@ leads to the copy, for this process and for all helpers that it starts.
 from __future__ import annotations
 
 import os
+import re
 import shutil
 import sys
 from collections.abc import Iterable
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -24,6 +26,7 @@ _EXCLUDED: Final = frozenset(
     {"admin", "agent", "alerts", "api", "backup", "cache", "cli", "client", "diagnosis", "lab", "maintenance"}
     | {"nas", "runtime", "servers", "services", "sim", "system"}
 )
+_VERSION: Final = re.compile(r'^__version__ = "(.+)"$', re.MULTILINE)
 _SUFFIXES: Final = (".py", ".pyc", ".so")
 
 
@@ -70,6 +73,15 @@ class PackageSnapshot:
         """Remove the copy. Helpers that are started later run the installed package."""
         _import_from(self._installed)
         shutil.rmtree(self.root, ignore_errors=True)
+
+
+def find_release(directories: Iterable[Path], pid: int) -> str:
+    """The release in the copy that the daemon with this pid has made; "" if there is none to read."""
+    for directory in directories:
+        with suppress(OSError, ValueError):
+            if found := _VERSION.search((directory / f"{_PREFIX}{pid}/ctdbpy/__init__.py").read_text()):
+                return found[1]
+    return ""
 
 
 def _import_from(root: Path) -> None:

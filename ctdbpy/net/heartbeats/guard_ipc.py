@@ -17,7 +17,7 @@ from typing import Final
 from ctdbpy.net.heartbeats.notices import NOTICE
 from ctdbpy.wire.cluster_keys import HEARTBEAT, ClusterKey
 
-#: pnn, UDP port of all nodes, flags `_REALTIME` and `_CAN_TUNNEL`.
+#: pnn, UDP port of all nodes, 1 for real-time scheduling.
 HELLO: Final = struct.Struct("<IHH")
 
 _LENGTH: Final = struct.Struct("<I")
@@ -30,7 +30,6 @@ _VOTE: Final = struct.Struct("<I4xq")
 _LOG_FRAME: Final = b"\xff"
 _TUNNEL_FRAME: Final = b"\xfe"
 _TUNNEL_HEADER: Final = struct.Struct("<B3xI")
-_REALTIME, _CAN_TUNNEL = 1, 2
 
 PEERS, GUARDED, LIMITS, UPDATE, TUNNELED, KEYS, REMOTE_PEERS, VOTE = 1, 2, 3, 4, 5, 6, 7, 8
 
@@ -42,8 +41,6 @@ class GuardHello:
     pnn: int
     port: int
     realtime: bool
-    #: The daemon can tunnel heartbeats through node links. Release 0.1 cannot.
-    can_tunnel: bool = True
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,14 +61,13 @@ class LogLine:
 
 def pack_hello(hello: GuardHello) -> bytes:
     """Pack the first bytes on the socket. Three file descriptors are sent with them."""
-    flags = _REALTIME * hello.realtime | _CAN_TUNNEL * hello.can_tunnel
-    return HELLO.pack(hello.pnn, hello.port, flags)
+    return HELLO.pack(hello.pnn, hello.port, hello.realtime)
 
 
 def unpack_hello(data: bytes) -> GuardHello:
     """Unpack the result of `pack_hello`."""
-    pnn, port, flags = HELLO.unpack(data)
-    return GuardHello(pnn, port, bool(flags & _REALTIME), bool(flags & _CAN_TUNNEL))
+    pnn, port, realtime = HELLO.unpack(data)
+    return GuardHello(pnn, port, bool(realtime))
 
 
 def pack_peers(addresses: Iterable[tuple[int, str]]) -> bytes:

@@ -58,7 +58,7 @@ ACCEPT_RETRY_S: Final = 0.2
 PENDING_TIMEOUT_S: Final = 10.0
 CHECK_INTERVAL_S: Final = 0.1
 #: This release sends a packet right after connecting. A connection that is idle for longer is a port check,
-#: or comes from an older release or Samba's ctdbd, which send nothing until the link is up.
+#: or comes from Samba's ctdbd, which sends nothing until the link is up.
 FIRST_PACKET_TIMEOUT_S: Final = 0.2
 #: The link counts as dead after this many unanswered TCP retransmissions or probes in a row.
 UNANSWERED_MAX: Final = 2
@@ -369,7 +369,7 @@ class NodeLinks:
         pending.set_timer(FIRST_PACKET_TIMEOUT_S, self._handle_idle)
 
     def _handle_idle(self, pending: PendingAccept) -> None:
-        """Assume that an idle connection comes from a node: older releases send nothing at first."""
+        """Assume that an idle connection comes from a node: ctdbd sends nothing at first."""
         if pending.handshake_task is None:
             pending.is_idle = True
             self._use_incoming(pending)

@@ -47,7 +47,6 @@ def main(descriptor: int) -> int:
         page,
         hello.port,
         descriptors[2],
-        hello.can_tunnel,
         watchdog_fd,
     )
     if not heartbeats.can_sign:

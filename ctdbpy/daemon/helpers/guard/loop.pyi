@@ -18,7 +18,6 @@ class GuardLoop:
         page: mmap,
         port: int,
         wake_fd: int = -1,
-        can_tunnel: bool = True,
         watchdog_fd: int = -1,
     ) -> None: ...
     def run(self) -> None: ...

@@ -116,7 +116,6 @@ cdef class GuardLoop:
     cdef int64_t fed_us
     cdef int64_t published_us
     # The daemon can tunnel heartbeats through node links.
-    cdef cbool can_tunnel
     cdef LeasePage *page
     cdef object page_owner
     # The daemon has sent COMMAND_UPDATE. Before that, nothing is known about the lease.
@@ -135,7 +134,7 @@ cdef class GuardLoop:
     cdef size_t frame_bytes
 
     def __init__(self, Heartbeats heartbeats, int control_fd, int datagrams_fd, page, uint16_t port,
-                 int wake_fd=-1, bint can_tunnel=True, int watchdog_fd=-1):
+                 int wake_fd=-1, int watchdog_fd=-1):
         """The file descriptors still belong to the caller.
 
         wake_fd: an eventfd that wakes the address helper when the lease on public addresses becomes shorter.
@@ -151,7 +150,6 @@ cdef class GuardLoop:
         self.port = port
         self.wake_fd = wake_fd
         self.watchdog_fd = watchdog_fd
-        self.can_tunnel = can_tunnel
         self.page_owner = page
         self.page = <LeasePage *>&view[0]
         memset(self.endpoints, 0, sizeof(self.endpoints))
@@ -294,7 +292,7 @@ cdef class GuardLoop:
         """Pass heartbeats to the daemon for tunneling. They are dropped if its socket is backed up."""
         cdef uint32_t i, size
         cdef uint32_t head[3]
-        if self.can_tunnel and self.frame_bytes == 0:
+        if self.frame_bytes == 0:
             for i in range(self.heartbeats.tunneled_count):
                 size = self.heartbeats.tunneled_bytes[i]
                 head[0] = TUNNEL_HEADER_BYTES - 4 + size

@@ -41,7 +41,7 @@ def datagram_socket(address: str, port: int) -> socket.socket:
 class Stand:
     """A guard of node 0. The test plays node 1, with heartbeats of its own."""
 
-    def __init__(self, *, carries: bool = True) -> None:
+    def __init__(self) -> None:
         net = f"127.77.{os.getpid() % 250 + 1}"
         self.addresses = (f"{net}.1", f"{net}.2")
         self.peer_socket = datagram_socket(self.addresses[1], 0)
@@ -60,14 +60,14 @@ class Stand:
                     sys.executable,
                     "-P",
                     "-m",
-                    "ctdbpy.daemon.helpers.guard" if carries else "ctdbpy.guard",
+                    "ctdbpy.daemon.helpers.guard",
                     "0",
                 ],
                 stdin=theirs.fileno(),
                 stderr=subprocess.PIPE,
                 env={**os.environ, "PYTHONPATH": str(Path(ctdbpy.__file__).parent.parent)},
             )
-        hello = guard_ipc.pack_hello(GuardHello(0, self.port, False, carries))
+        hello = guard_ipc.pack_hello(GuardHello(0, self.port, False))
         self.wake_fd = os.eventfd(0, os.EFD_NONBLOCK)
         fds = [self.memory_fd, self.own_socket.fileno(), self.wake_fd]
         socket.send_fds(self.control, [hello], fds)
@@ -216,19 +216,6 @@ def test_heartbeats_use_the_daemons_link_if_datagrams_do_not_arrive(stand: Stand
     assert stand.carried
     stand.is_quiet = False
     stand.until(lambda: [each for each in stand.events if each[0] == "blocked"][-1] == ("blocked", 1, False))
-
-
-def test_a_daemon_of_the_first_release_is_given_no_heartbeats_to_send() -> None:
-    """It keeps running while its package is replaced, and starts this guard when its own one dies."""
-    stand = Stand(carries=False)
-    try:
-        stand.begin()
-        stand.until(stand.is_confirmed)
-        stand.is_quiet = True
-        stand.until(lambda: stand.seen()[-1] == "silent")
-        assert not stand.carried
-    finally:
-        stand.close()
 
 
 def test_a_daemon_without_progress_has_stalled(stand: Stand) -> None:
