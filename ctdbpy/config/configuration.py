@@ -152,6 +152,7 @@ def configure(file: ClusterFile, node: ClusterNode, paths: Paths) -> Configurati
         quorum=quorum,
         warnings=(
             *_unused_file_warnings(paths, file.source),
+            *_optional_warnings(file),
             *label_warnings(addresses, file.source),
             *_split_brain_warnings(nodes, quorum),
             *_site_warnings(file, quorum, has_arbiter=bool(settings.arbiter)),
@@ -272,6 +273,12 @@ def _unused_file_warnings(paths: Paths, source: str) -> Iterator[str]:
             f"'{paths.script_options}' overrides 'services' in {name}: "
             "import it with 'ctdbctl config import', then move it away"
         )
+
+
+def _optional_warnings(file: ClusterFile) -> Iterator[str]:
+    """These are no `Ignored`: `config check` has to pass on a node that is not upgraded yet."""
+    for each in file.ignored:
+        yield f"{file.source}:{each.line}: this release does not know the optional {each.keys[-1]!r}"
 
 
 def _site_warnings(file: ClusterFile, quorum: QuorumSetting, *, has_arbiter: bool) -> Iterator[str]:

@@ -3,8 +3,10 @@
 
 from __future__ import annotations
 
+import hashlib
 from collections.abc import Iterator, Mapping
 from typing import Final
+from urllib.parse import quote
 
 from ctdbpy.config.configuration import Configuration
 from ctdbpy.config.parsing.loglevels import LOG_LEVELS
@@ -24,6 +26,7 @@ HOME: Final = "home "
 TUNABLE: Final = "tunable "
 SERVICE: Final = "service "
 FENCE: Final = "fence devices of node "
+IGNORED: Final = "unknown optional "
 FILES: Final = "configuration"
 
 _LOCK: Final = "[cluster] cluster lock"
@@ -33,6 +36,7 @@ _PORT: Final = "[cluster] port"
 #: Settings without a fact of their own, because another fact includes them.
 _COVERED_ELSEWHERE: Final = ("cluster_lock", "recovery_lock", "quorum", "port", "nodes_list", "node_address")
 _SHARED: Final = frozenset(f"[{row.section}] {row.option}" for row in SETTINGS if row.must_match)
+_DIGEST_LENGTH: Final = 32
 _LEVELS: Final = {number: name for name, number in LOG_LEVELS.items()}
 
 Facts = Mapping[str, str]
@@ -64,6 +68,10 @@ def facts_of(configuration: Configuration) -> dict[str, str]:
     for option in configuration.script_options or ():
         facts[f"{SERVICE}{option.script} {option.name}"] = option.value
     cluster = configuration.cluster
+    for entry in cluster.ignored if cluster else ():
+        # The value may be a secret, and a key may have any character.
+        name = quote("/".join(entry.keys), safe=" /")
+        facts[f"{IGNORED}{name}"] = hashlib.sha256(ascii(entry.value).encode()).hexdigest()[:_DIGEST_LENGTH]
     facts[FILES] = "upstream's files" if cluster is None else file_identity(cluster)
     return facts
 

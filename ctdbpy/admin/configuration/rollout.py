@@ -557,7 +557,7 @@ def _needs_restart(name: str) -> bool:
     if name in READ_AT_OPEN:
         return True
     return name not in (_LOG_LEVEL, _LINK_SECURITY, facts.FILES, *_QUORUM_FACTS) and not name.startswith(
-        (facts.NODE, facts.ADDRESS, facts.HOME, facts.TUNABLE, facts.SERVICE, facts.FENCE)
+        (facts.NODE, facts.ADDRESS, facts.HOME, facts.TUNABLE, facts.SERVICE, facts.FENCE, facts.IGNORED)
     )
 
 

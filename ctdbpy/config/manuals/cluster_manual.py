@@ -28,6 +28,8 @@ KEYS: Final[Mapping[str, Mapping[str, str]]] = {
         "tunables": "Tunables for all nodes, as NAME: NUMBER; see ctdbpy.conf(5).",
         "services": "Variables for event scripts, under the name of a script, such as 50.samba, or under "
         "all for every script.",
+        "optional": "Further settings and tunables for all nodes, under these two keys. A release uses those "
+        "that it knows, and ignores anything else here with a warning. Releases before 0.6 refuse this key.",
     },
     "NODES": {
         "number": "The node's number. Databases and logs refer to it, so never change it, and never give it "

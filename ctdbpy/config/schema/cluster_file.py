@@ -90,10 +90,24 @@ class ScriptOption:
 
 
 @dataclass(frozen=True, slots=True)
+class IgnoredEntry:
+    """An entry below `optional` that this release does not know.
+
+    keys: Those that lead to it from `optional`. value: As YAML on one line.
+    """
+
+    keys: tuple[str, ...]
+    value: str
+    line: int = field(default=0, compare=False)
+
+
+@dataclass(frozen=True, slots=True)
 class ClusterFile:
     """The whole file. `source` is its name in errors, `digest` identifies its `text`.
 
     main_site: As written; "" if the file does not name it.
+    optional: The names of those `settings` and `tunables` that stand below `optional`.
+    ignored: The other entries there.
     below_minimum: A message for each tunable that is ignored because its value is too low.
     """
 
@@ -104,6 +118,8 @@ class ClusterFile:
     tunables: tuple[tuple[str, int], ...] = ()
     services: tuple[ScriptOption, ...] = ()
     main_site: str = ""
+    optional: frozenset[str] = frozenset()
+    ignored: tuple[IgnoredEntry, ...] = ()
     digest: str = field(default="", compare=False)
     text: str = field(default="", compare=False, repr=False)
     below_minimum: tuple[str, ...] = field(default=(), compare=False)

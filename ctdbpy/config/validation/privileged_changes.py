@@ -13,7 +13,7 @@ from collections.abc import Iterator
 from pathlib import PurePosixPath
 from typing import Final
 
-from ctdbpy.config.facts import FENCE, SERVICE, Facts, changes
+from ctdbpy.config.facts import FENCE, IGNORED, SERVICE, Facts, changes
 
 _LOG: Final = "[logging] location"
 _LOCK: Final = "[cluster] cluster lock"
@@ -52,7 +52,8 @@ def _is_privileged(name: str, value: str) -> bool:
         return (
             _SAFE_VARIABLE.fullmatch(name.rpartition(" ")[2]) is None or _SAFE_VALUE.fullmatch(value) is None
         )
-    if name.startswith(FENCE):
+    # A later release may take an entry that this one ignores for the name of a program.
+    if name.startswith((FENCE, IGNORED)):
         return True
     if name == _LOCK:
         return value.startswith("!")

@@ -17,13 +17,14 @@ _SECRET_NAME: Final = re.compile(r"PASS|PWD|SECRET|TOKEN|CRED|KEY|COMMUNITY", re
 
 
 def has_secrets(file: ClusterFile) -> bool:
-    """True for a fence command with arguments, and for a variable or lock option named like a secret.
+    """True for a fence command with arguments, and for a variable or another option named like a secret.
 
     Each host has the whole file, so the commands of all nodes count.
     """
     settings = (*file.settings, *(each for node in file.nodes for each in node.settings))
     commands = [each.text for each in settings if each.option == "fence command"]
     names = [option.name for option in file.services] + file.lock.split()[1:]
+    names += [text for each in file.ignored for text in (*each.keys, each.value)]
     return any(len(command.split()) > 1 for command in commands) or any(map(_SECRET_NAME.search, names))
 
 

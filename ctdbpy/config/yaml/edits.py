@@ -105,14 +105,19 @@ def _place(
             script.removesuffix(".script") if script else _script_with(name, file, verb),
             name,
         )
-    return (*headings, name)
+    return _cluster_wide_place(file, name, headings)
+
+
+def _cluster_wide_place(file: ClusterFile, name: str, headings: tuple[str, ...]) -> Keys:
+    """A value below `optional` stays there, so that older releases go on reading the file."""
+    return ("optional", *headings, name) if name in file.optional else (*headings, name)
 
 
 def _all_places(file: ClusterFile, name: str, headings: tuple[str, ...]) -> dict[str, Keys]:
     """Where the file can have a value of this name, by words that also say how to choose that place."""
     if headings == ("services",):
         return {f"--script {each.script}": ("services", each.script, name) for each in file.services}
-    places: dict[str, Keys] = {"the whole cluster": (*headings, name)}
+    places: dict[str, Keys] = {"the whole cluster": _cluster_wide_place(file, name, headings)}
     for index, each in enumerate(file.nodes):
         places[f"--node {each.number}"] = ("nodes", index, *headings, name)
     return places

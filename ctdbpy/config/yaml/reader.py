@@ -26,6 +26,7 @@ from ctdbpy.config.schema.nodes import DELETED_ADDRESS
 from ctdbpy.config.schema.public_addresses import parse_address_with_prefix, why_not_interfaces
 from ctdbpy.config.schema.table import SETTINGS
 from ctdbpy.config.yaml.fence_reader import FenceReader
+from ctdbpy.config.yaml.optional import split_optional
 from ctdbpy.config.yaml.parser import Mapping, Tree, parse_yaml
 from ctdbpy.config.yaml.tree_reader import TreeReader
 from ctdbpy.errors import ConfigError
@@ -65,6 +66,7 @@ _TOP_KEYS: Final = (
     "settings",
     "tunables",
     "services",
+    "optional",
 )
 _NODE_KEYS: Final = ("number", "name", "address", "deleted", "site", "fence", "settings", "tunables")
 _ADDRESS_KEYS: Final = ("address", "interfaces", "nodes", "home", "site")
@@ -116,7 +118,7 @@ class _Reader(TreeReader):
         nodes = tuple(self._nodes(top.get("nodes"), tree.line))
         self._check_sites(nodes)
         settings = [*self._top_settings(top), *self._settings(top.get("settings"))]
-        return ClusterFile(
+        file = ClusterFile(
             source=self._source,
             nodes=nodes,
             addresses=tuple(self._addresses(top.get("addresses"), nodes)),
@@ -124,8 +126,10 @@ class _Reader(TreeReader):
             tunables=tuple(self._tunables(top.get("tunables"))),
             services=tuple(self._services(top.get("services"))),
             main_site=self._known_site(top.get("main site"), "main site", nodes),
-            below_minimum=tuple(self._below_minimum),
         )
+        if "optional" in top:
+            file = self._with_optional(file, top["optional"])
+        return replace(file, below_minimum=tuple(self._below_minimum))
 
     def problems(self) -> list[str]:
         """The problems, sorted by line."""
@@ -339,6 +343,23 @@ class _Reader(TreeReader):
         return frozenset(selected)
 
     # -- settings, tunables, services ----------------------------------------------------------------
+
+    def _with_optional(self, file: ClusterFile, tree: Tree) -> ClusterFile:
+        known, ignored = split_optional(tree)
+        fields = self._fields(known, "optional", ("settings", "tunables"))
+        settings = tuple(self._settings(fields.get("settings")))
+        tunables = tuple(self._tunables(fields.get("tunables")))
+        names = {each.option for each in settings} | dict(tunables).keys()
+        outside = {each.option for each in file.settings} | dict(file.tunables).keys()
+        for name in names & outside:
+            self._add_error(tree.line, f"'{name}' is also set outside of 'optional'; remove one of them")
+        return replace(
+            file,
+            settings=file.settings + settings,
+            tunables=file.tunables + tunables,
+            optional=frozenset(names),
+            ignored=tuple(ignored),
+        )
 
     def _top_settings(self, top: dict[str, Tree]) -> Iterator[RawSetting]:
         for name, (section, option) in TOP_LEVEL_SETTINGS.items():

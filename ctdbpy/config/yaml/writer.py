@@ -68,12 +68,14 @@ def _lines(file: ClusterFile) -> Iterator[str]:
         for address in file.addresses:
             yield from _address(address, file.at_site(address.site))
     settings = [setting for setting in file.settings if (setting.section, setting.option) not in top]
-    if settings:
+    if settings := [setting for setting in settings if setting.option not in file.optional]:
         yield from ("", "settings:", *_settings(settings, "  "))
-    if file.tunables:
-        yield from ("", "tunables:", *_tunables(file.tunables, "  "))
+    if tunables := [each for each in file.tunables if each[0] not in file.optional]:
+        yield from ("", "tunables:", *_tunables(tunables, "  "))
     if file.services:
         yield from ("", "services:", *_services(file.services))
+    if file.optional or file.ignored:
+        yield from ("", "optional:", *_optional(file))
 
 
 def _node(node: ClusterNode) -> Iterator[str]:
@@ -144,6 +146,23 @@ def _services(options: Iterable[ScriptOption]) -> Iterator[str]:
         yield f"  {script}:"
         # Always quoted: other YAML parsers would read a plain `yes` as a boolean.
         yield from (f"    {each.name}: {json.dumps(each.value, ensure_ascii=False)}" for each in of_script)
+
+
+def _optional(file: ClusterFile) -> Iterator[str]:
+    values = {each.keys: each.value for each in file.ignored}
+    for setting in file.settings:
+        if setting.option in file.optional:
+            values["settings", setting.section, setting.option] = quoted(setting.text)
+    for name, number in file.tunables:
+        if name in file.optional:
+            values["tunables", name] = str(number)
+    written: set[tuple[str, ...]] = set()
+    for keys, value in sorted(values.items()):
+        for depth, heading in enumerate(keys[:-1], 1):
+            if keys[:depth] not in written:
+                written.add(keys[:depth])
+                yield f"{'  ' * depth}{heading}:"
+        yield f"{'  ' * len(keys)}{quoted(keys[-1])}: {value}"
 
 
 def quoted(text: str) -> str:
