@@ -15,8 +15,8 @@ from ctdbpy.config.schema.table import SETTINGS
 from ctdbpy.config.yaml.parser import Mapping, Scalar, Sequence, Tree
 from ctdbpy.wire.tunables import find_tunable
 
-_SECTIONS: Final = frozenset(row.section for row in SETTINGS)
-_OPTIONS: Final = frozenset((row.section, row.option) for row in SETTINGS)
+_HEADINGS: Final = {("settings",), ("tunables",), *(("settings", row.section) for row in SETTINGS)}
+_OPTIONS: Final = {("settings", row.section, row.option) for row in SETTINGS}
 
 
 def split_optional(tree: Tree, above: tuple[str, ...] = ()) -> tuple[Tree, list[IgnoredEntry]]:
@@ -32,7 +32,7 @@ def split_optional(tree: Tree, above: tuple[str, ...] = ()) -> tuple[Tree, list[
         keys = (*above, key.text)
         if _is_value(keys):
             known.append((key, value))
-        elif _is_heading(keys):
+        elif keys in _HEADINGS:
             kept, unknown = split_optional(value, keys)
             known.append((key, kept))
             ignored += unknown
@@ -41,20 +41,10 @@ def split_optional(tree: Tree, above: tuple[str, ...] = ()) -> tuple[Tree, list[
     return replace(tree, entries=tuple(known)), ignored
 
 
-def _is_heading(keys: tuple[str, ...]) -> bool:
-    match keys:
-        case ("settings", section):
-            return section in _SECTIONS
-    return keys in (("settings",), ("tunables",))
-
-
 def _is_value(keys: tuple[str, ...]) -> bool:
-    match keys:
-        case ("settings", section, option):
-            return (section, option) in _OPTIONS
-        case ("tunables", name):
-            return find_tunable(name) is not None
-    return False
+    if keys[:-1] == ("tunables",):
+        return find_tunable(keys[-1]) is not None
+    return keys in _OPTIONS
 
 
 def _format(tree: Tree) -> str:

@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import pytest
 
-from ctdbpy.admin.checks.findings import Level, doubtful
 from ctdbpy.config.configuration import load_cluster
 from ctdbpy.config.facts import facts_of, format_facts
 from ctdbpy.config.paths import Paths
@@ -14,6 +13,7 @@ from ctdbpy.config.validation.secrets import has_secrets
 from ctdbpy.config.yaml.edits import with_setting, without_setting
 from ctdbpy.config.yaml.reader import read_cluster
 from ctdbpy.config.yaml.writer import format_cluster
+from ctdbpy.diagnosis.checks.findings import Level, doubtful
 from ctdbpy.errors import ConfigError
 
 NODES = "nodes: [{number: 0, address: 127.0.0.1}]\n"
