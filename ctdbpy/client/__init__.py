@@ -3,9 +3,3 @@
 
 Start with `connection.Connection`, `nodes.Cluster` and `databases`. See docs/reference/python.md.
 """
-
-import sys
-
-from ctdbpy.client.aliases import AliasImporter
-
-sys.meta_path.append(AliasImporter())

@@ -35,7 +35,7 @@ QUESTIONS = [
     "node uptime",
     "node runstate",
     "node pid",
-    "node roles",
+    "node role",
     "node memory",
     "node statistics",
     "node statistics 1",
@@ -58,7 +58,7 @@ QUESTIONS = [
     "cluster leader",
     "cluster lmasters",
     "cluster mode",
-    "cluster lock",
+    "cluster lock-status",
     "log level",
     "top --count 1 --interval 0.2",
 ]

@@ -13,7 +13,6 @@ import importlib
 import inspect
 import io
 import json
-import pkgutil
 import re
 import subprocess
 import sys
@@ -21,9 +20,6 @@ import tomllib
 from pathlib import Path
 
 import click
-
-#: The manual's examples import these beside `ctdbpy.client`.
-_OTHER_MODULES = ["ctdbpy.api.client", "ctdbpy.errors", "ctdbpy.wire.constants", "ctdbpy.wire.controls"]
 
 
 def commands():
@@ -56,7 +52,7 @@ def _click_commands(name, command):
         found[name] |= dict.fromkeys([*words, *each.secondary_opts], facts)
     if isinstance(command, click.Group):
         context = click.Context(command)
-        for child in {*command.list_commands(context), *getattr(command, "_aliases", ())}:
+        for child in command.list_commands(context):
             found |= _click_commands(f"{name} {child}", command.get_command(context, child))
     return found
 
@@ -75,15 +71,17 @@ def _commands_in_help(program, code):
     return {program: flags(text)} | {f"{program} {child}": flags(usage(child)) for child in children}
 
 
-def public_names():
-    """The public names that each module of the Python client defines."""
-    client = importlib.import_module("ctdbpy.client")
-    names = [each.name for each in pkgutil.walk_packages(client.__path__, "ctdbpy.client.")]
+def shown_names(manual):
+    """By module, the names that this text shows: in imports, in rows of tables, and as `module.name`."""
+    shown = re.findall(r"(?m)^from (ctdbpy\S+) import (.+)", manual)
+    shown += [(module, names) for names, module in re.findall(r"(?m)^\| (`.+?) \| `([a-z.]+)` \|", manual)]
+    shown += re.findall(r"`([a-z]+)\.(\w+)", manual)
+    shown += [("ctdbpy.errors", name) for name in re.findall(r"`(\w+Error)`", manual)]
+    shown += [("nodes", name) for name in re.findall(r"`(\w+)\(nodes\)`", manual)]
     found = {}
-    for module in map(importlib.import_module, [*names, *_OTHER_MODULES]):
-        definition = r"(?m)^(?:(?:async )?def |class |(?=\w+(?::[^=\n]+)? = ))([A-Za-z]\w*)"
-        found[module.__name__] = re.findall(definition, inspect.getsource(module))
-        found[module.__name__] += getattr(module, "__all__", [])
+    for module, names in shown:
+        full_name = module if "." in module else f"ctdbpy.client.{module}"
+        found.setdefault(full_name, []).extend(re.findall(r"\w+", re.sub(r"\(.*?\)", "", names)))
     return found
 
 

@@ -50,14 +50,18 @@ THIRD_PARTIES = {
 _MODULE = re.compile(r"^\s*(?:from\s+([\w.]+)\s+c?import\s+\(?([\w, ]+)|c?import\s+([\w., ]+))", re.MULTILINE)
 
 
-def _layers() -> list[list[str]]:
-    """The packages from the top down, as pyproject.toml tells import-linter."""
+def _contract() -> dict:
+    """The layers of the packages, as pyproject.toml tells import-linter."""
     settings = tomllib.loads(tree.text(Path("pyproject.toml")))
-    contract = next(one for one in settings["tool"]["importlinter"]["contracts"] if one["id"] == "packages")
-    return [re.findall(r"\w+", layer) for layer in contract["layers"]]
+    return next(one for one in settings["tool"]["importlinter"]["contracts"] if one["id"] == "packages")
 
 
-LEVEL = {package: level for level, layer in enumerate(reversed(_layers())) for package in layer}
+LEVEL = {
+    package: level
+    for level, layer in enumerate(reversed(_contract()["layers"]))
+    for package in re.findall(r"\w+", layer)
+}
+EXCEPTIONS = _contract()["ignore_imports"]
 
 
 def _code() -> list[Path]:
@@ -134,6 +138,8 @@ def _may_import(path: Path, imported: str) -> bool:
     other = rest.split(".")[0]
     if top != "ctdbpy":
         return own in THIRD_PARTIES.get(top, {own})
+    if f"{'.'.join(path.with_suffix('').parts)} -> {imported.rpartition('.')[0]}" in EXCEPTIONS:
+        return True
     return own in ("__init__", other) or other not in LEVEL or LEVEL[own] > LEVEL[other]
 
 

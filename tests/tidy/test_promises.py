@@ -11,9 +11,17 @@ import sys
 
 import pytest
 
-from tests.releases import PROMISED, ROOT, build_release
+from tests.releases import LAST_RELEASE, PROMISED, ROOT, build_release
 
 pytestmark = [pytest.mark.release, pytest.mark.timeout(900)]
+
+#: No manual has shown these flags. The changelog names their successors.
+REMOVED_FLAGS = {
+    *(f"ctdbctl {command} -n" for command in ("cluster init", "config apply", "log show", "events")),
+    "ctdbctl events --number",
+    "ctdbctl share continuous --step",
+    "ctdbctl share continuous --this-node",
+}
 
 
 @pytest.fixture(scope="module", params=PROMISED)
@@ -31,12 +39,27 @@ def test_every_command_line_is_still_accepted(old):
     before, now = ask(old, "commands"), ask(ROOT, "commands")
     assert len(before) > 100
     assert not before.keys() - now.keys()
-    assert not [
+    refused = {
         f"{command} {flag}"
         for command, flags in before.items()
         for flag in {*flags, *now[command]}
         if not flag_still_fits(flags.get(flag), now[command].get(flag))
-    ]
+    }
+    assert refused <= REMOVED_FLAGS
+
+
+def user_manual():
+    """All pages of the last release that are written for users."""
+    pages = sorted((build_release(LAST_RELEASE) / "docs").rglob("*.md"))
+    return "\n".join(page.read_text() for page in pages if page.parent.name not in ("internals", "decisions"))
+
+
+def test_each_module_that_the_manual_runs_is_still_there():
+    modules = set(re.findall(r"python3? -m (ctdbpy[\w.]*\w)", user_manual()))
+    assert modules
+    for module in modules:
+        path = ROOT / module.replace(".", "/")
+        assert path.with_suffix(".py").exists() or (path / "__main__.py").exists(), module
 
 
 def flag_still_fits(before, now):
@@ -121,10 +144,15 @@ def test_no_event_script_and_no_unit_is_gone(old):
     assert not [path for path in files if not (ROOT / path).exists()]
 
 
-def test_every_call_of_the_python_client_still_fits(old):
-    names = ask(old, "public_names")
+def test_every_call_of_a_python_name_in_the_manual_still_fits(old):
+    names = ask(old, "shown_names", user_manual())
     before, now = ask(old, "signatures", names), ask(ROOT, "signatures", names)
     assert len(before) > 150
+    assert {
+        "ctdbpy.client.drain.resume",
+        "ctdbpy.client.sight.look",
+        "ctdbpy.api.client.Follower",
+    } <= before.keys()
     assert not before.keys() - now.keys()
     assert not {name: found for name in before if (found := call_problems(before[name], now[name]))}
 

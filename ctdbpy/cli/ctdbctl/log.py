@@ -11,7 +11,7 @@ from typing import Final
 import click
 
 from ctdbpy.admin.commands import configuration
-from ctdbpy.cli.ctdbctl.framework.commands import LegacyNOption, group, node_option, prints_result
+from ctdbpy.cli.ctdbctl.framework.commands import group, node_option, prints_result
 from ctdbpy.cli.ctdbctl.framework.remote import supports_api
 from ctdbpy.cli.ctdbctl.framework.session import Session
 from ctdbpy.config.configuration import load
@@ -27,9 +27,7 @@ log = group("The daemon's log.")
 
 @log.command("show")
 @click.option(
-    "-n",
     "--lines",
-    cls=LegacyNOption,
     type=click.IntRange(1),
     default=50,
     show_default=True,

@@ -110,7 +110,6 @@ _SECTIONS: Final = {
     rows=_COMMANDS,
     sections=_SECTIONS,
     plumbing=("tunable", "o2cb", "system", "completion"),
-    aliases={"event": "script"},
     context_settings={"help_option_names": ["-h", "--help"]},
     epilog="Exit codes: 0 success, 1 failure, 2 wrong usage.",
 )

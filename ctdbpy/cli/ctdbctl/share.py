@@ -156,17 +156,13 @@ derive(share, shares.undo_setup)
     help="Only durable handles, with any Samba. They carry locks through a planned move, but not through the "
     "loss of a node. smbd is not restarted, and writes are not synced.",
 )
-@click.option("--this-node", is_flag=True, hidden=True, expose_value=False)
-@click.option("--step", type=click.Choice(["try", "on", "off"]), hidden=True)
 @yes_option
 @click.pass_obj
-def continuous(session: Session, name: str, off: bool, durable: bool, step: str | None) -> None:
+def continuous(session: Session, name: str, off: bool, durable: bool) -> None:
     """Make a share continuously available: its open files and locks survive the loss of a node.
 
     That needs Samba 4.25. With an older one the share gets durable handles, which survive a drain.
     """
-    if step:
-        raise ClientError("cannot change the share from a node with an older release: upgrade that one first")
     consequence = f"Programs on the nodes will no longer see the locks of {name!r}"
     if not durable:
         consequence += (

@@ -157,19 +157,15 @@ def _explain_nodes(session: Session, node: int | None) -> None:
 @supports_api
 @click.argument("node", type=NODE, required=False)
 @click.option("--last", type=click.IntRange(1), metavar="NUMBER", help="Show only the newest NUMBER events.")
-@click.option("-n", "--number", type=click.IntRange(1), hidden=True)
 @click.option("--changes", is_flag=True, help="Show all recorded changes of the NAS, and no other events.")
 @click.option("-w", "--watch", "--follow", is_flag=True, help="Keep running, and show new events.")
 @click.pass_obj
-def events(
-    session: Session, node: int | None, last: int | None, number: int | None, changes: bool, watch: bool
-) -> None:
+def events(session: Session, node: int | None, last: int | None, changes: bool, watch: bool) -> None:
     """Show what happened to NODE (or to all nodes), and who has changed the NAS there, the newest last.
 
     Changes of shares, exports, LUNs, users, groups and receivers of alerts are kept across restarts. The
     other events are those that this node's daemon knows.
     """
-    last = last or number
     # To tell new events from old ones, --watch needs those that it does not show, too.
     first = session.run(reasons.events, node=node, last=None if watch else last, only_changes=changes)
     session.show(replace(first, events=first.events[-(last or 0) :]), _format_events)

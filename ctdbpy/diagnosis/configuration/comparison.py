@@ -233,22 +233,11 @@ def _differences(facts: Mapping[int, Mapping[str, str]], verb: str) -> Iterator[
         by_value: dict[str, list[int]] = {}
         for pnn, each in facts.items():
             # A node reports all settings and tunables that its release has. It cannot be given another one.
-            if (name in each or not name.startswith(("[", TUNABLE))) and not _is_former_default(name, each):
+            if name in each or not name.startswith(("[", TUNABLE)):
                 by_value.setdefault(each.get(name, "none"), []).append(pnn)
         if len(by_value) > 1:
             listed = ", ".join(f"'{value}' on {format_nodes(pnns)}" for value, pnns in by_value.items())
             yield name, finding(codes.SETTINGS_DIFFER(verb=verb, setting=name, values=listed))
-
-
-def _is_former_default(name: str, facts: Mapping[str, str]) -> bool:
-    """True for the PauseTolerance 0 of an older release, which the other nodes adopt until its upgrade.
-
-    The default was changed in the release that added the tunable PowerOnDelay.
-    """
-    return (name, facts.get(name)) == (
-        f"{TUNABLE}PauseTolerance",
-        "0",
-    ) and f"{TUNABLE}PowerOnDelay" not in facts
 
 
 def _check_addresses(running: Mapping[int, Mapping[str, str]]) -> Iterator[Finding]:

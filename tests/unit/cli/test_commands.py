@@ -205,7 +205,7 @@ def test_completion_includes_names_that_only_the_daemon_knows(run: Run, daemon: 
     for words, completed in {
         "ctdbctl db status l": "locking.tdb",
         "ctdbctl node ping ": "0",
-        "ctdbctl event run mon": "monitor",
+        "ctdbctl script run mon": "monitor",
         "ctdbctl tunable get recovert": "RecoverTimeout",
     }.items():
         begun = {"COMP_WORDS": words, "COMP_CWORD": "3", "_CTDBCTL_COMPLETE": "bash_complete"}
@@ -304,10 +304,10 @@ def test_a_refusal_names_the_node(run: Run, daemon: Daemon) -> None:
 def test_an_event_without_scripts_has_not_run(run: Run, daemon: Daemon) -> None:
     base = {"CTDB_TEST_MODE": "1", "CTDB_BASE": str(daemon.base)}
     (daemon.base / "events" / "legacy").mkdir(parents=True, exist_ok=True)
-    done = run("event", "run", "monitor", "--json", socket=daemon.socket, **base)
+    done = run("script", "run", "monitor", "--json", socket=daemon.socket, **base)
     assert done.returncode == 0, done.stderr
     assert json.loads(done.stdout) == {"done": "no script is enabled: none has run on monitor", "scripts": []}
-    missing = run("event", "disable", "99.nothing", socket=daemon.socket, **base)
+    missing = run("script", "disable", "99.nothing", socket=daemon.socket, **base)
     assert missing.stderr.startswith("ctdbctl: cannot disable '99.nothing': there is no such script")
 
 
@@ -327,14 +327,9 @@ def test_a_running_node_cannot_be_confirmed_as_off(run: Run, daemon: Daemon) -> 
     assert "there is no node 5" in done.stderr
 
 
-def test_help_teaches_n_only_for_a_node_and_older_meanings_still_work() -> None:
-    older = set()
+def test_n_always_means_a_node() -> None:
     for words, command in commands():
-        for option in command.params:
-            if "-n" in option.opts and "--node" not in option.opts:
-                older.add(" ".join(words))
-                assert "-n," not in command.get_help(click.Context(command)), words
-    assert older == {"events", "log show", "config apply", "cluster init"}
+        assert all("--node" in option.opts for option in command.params if "-n" in option.opts), words
 
 
 @pytest.mark.parametrize(

@@ -151,7 +151,7 @@ def test_every_node_knows_why_another_is_banned(run: Run, make: Cluster) -> None
     assert (told_by, what) == (1, "BANNED")
     found = json.loads(run("--json", "events", "1", socket=second.socket).stdout)["events"]
     assert (1, "flags", "BANNED") in [(each["pnn"], each["kind"], each["state"]) for each in found]
-    last = run("events", "-n", "1", socket=second.socket).stdout
+    last = run("events", "--last", "1", socket=second.socket).stdout
     assert re.fullmatch(rf"{STAMP} node [01] \w+: .*\n", last), last
     with second.connect() as connection:
         connection.ask(Control.SET_BAN_STATE, BanState(1, 0))
@@ -243,17 +243,17 @@ def test_a_script_is_started_before_it_is_enabled(run: Run, make: Cluster) -> No
     script.chmod(0o755)
     daemon.start().wait_log("runstate RUNNING")
     environ = {"CTDB_TEST_MODE": "1", "CTDB_BASE": str(daemon.base)}
-    refused = run("event", "enable", "50.files", socket=daemon.socket, **environ)
+    refused = run("script", "enable", "50.files", socket=daemon.socket, **environ)
     assert refused.returncode == 1
     assert "its startup ended with ERROR 1: 'no licence'; it stays disabled" in refused.stderr
     assert not (daemon.base / "events/legacy/50.files.script").is_symlink()
     licence.touch()
-    done = run("event", "enable", "50.files", socket=daemon.socket, **environ)
+    done = run("script", "enable", "50.files", socket=daemon.socket, **environ)
     assert (done.returncode, done.stderr) == (0, "")
     assert started.exists()
-    assert run("event", "status", socket=daemon.socket, **environ).returncode == 0
+    assert run("script", "status", socket=daemon.socket, **environ).returncode == 0
     # Also if no event has run since it was disabled and its service was stopped.
     (daemon.base / "events/legacy/50.files.script").unlink()
     started.unlink()
-    assert run("event", "enable", "50.files", socket=daemon.socket, **environ).returncode == 0
+    assert run("script", "enable", "50.files", socket=daemon.socket, **environ).returncode == 0
     assert started.exists()

@@ -23,12 +23,12 @@ from tests.unit.daemon.conftest import Cluster, wait_until
 KNOWN = Path(__file__).with_name("json_fields.txt")
 QUESTIONS = """
 status; status --check; why; why 0; why recovery; why 192.0.2.1; events; node list; node status
-node pnn; node ping; node uptime; node runstate; node pid; node roles; node memory; node statistics
+node pnn; node ping; node uptime; node runstate; node pid; node role; node memory; node statistics
 node history; node file; node ok-to-stop
 ip list; ip info 192.0.2.1; ip interfaces; ip connections 192.0.2.1
 db list; db status kept.tdb; db seqnum kept.tdb; db statistics kept.tdb; db cat kept.tdb; db keys kept.tdb
 script list; script status; tunable list; tunable get MonitorInterval
-cluster key status; cluster leader; cluster lmasters; cluster mode; cluster lock; cluster lock-status
+cluster key status; cluster leader; cluster lmasters; cluster mode; cluster lock-status
 config check; config show; config show --running; log level
 clients; files; why file a; why client anna; version
 domain status

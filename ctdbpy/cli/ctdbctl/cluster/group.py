@@ -19,7 +19,6 @@ cluster = group(
     "ctdbpy.cli.ctdbctl.cluster.sites",
     "ctdbpy.cli.ctdbctl.cluster.upgrade",
     plumbing=("leader", "lmasters", "mode", "recover"),
-    aliases={"lock": "lock-status"},
 )
 
 

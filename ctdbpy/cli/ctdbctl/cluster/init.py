@@ -20,7 +20,7 @@ from ctdbpy.admin.commands.answers import to_json_data
 from ctdbpy.admin.commands.cluster import verdict_of
 from ctdbpy.cli.ctdbctl.cluster.group import cluster
 from ctdbpy.cli.ctdbctl.cluster.questions import InitOptions, Questions
-from ctdbpy.cli.ctdbctl.framework.commands import Answer, LegacyNOption, wait_option, yes_option
+from ctdbpy.cli.ctdbctl.framework.commands import Answer, wait_option, yes_option
 from ctdbpy.cli.ctdbctl.framework.session import Session, print_note
 from ctdbpy.cli.ctdbctl.framework.tables import format_findings
 from ctdbpy.client.nodes import Cluster
@@ -102,9 +102,7 @@ _UNHEALTHY_HINT: Final = (
 )
 @click.option("--key", metavar="FILE", help="Use the keys in this file. Default: a new key.")
 @click.option(
-    "-n",
     "--dry-run",
-    cls=LegacyNOption,
     is_flag=True,
     help="Check the hosts and show the files, but change nothing.",
 )

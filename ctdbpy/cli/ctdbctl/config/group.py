@@ -13,7 +13,7 @@ import click
 from ctdbpy.admin.commands import configuration as commands
 from ctdbpy.admin.configuration.rollback import ROLLBACK_AFTER_S, ROLLBACK_AFTER_S_MAX
 from ctdbpy.cli.ctdbctl.config.apply import ApplyOptions, apply_file, apply_text, set_under_agent
-from ctdbpy.cli.ctdbctl.framework.commands import NODE, LegacyNOption, group, yes_option
+from ctdbpy.cli.ctdbctl.framework.commands import NODE, group, yes_option
 from ctdbpy.cli.ctdbctl.framework.remote import local_only_error, supports_api
 from ctdbpy.cli.ctdbctl.framework.session import Session, print_note
 from ctdbpy.config.configuration import load
@@ -176,7 +176,7 @@ def import_(session: Session, directory: Path | None, nodes: tuple[str, ...], ou
 @supports_api
 @click.argument("file", required=False, type=_FILE)
 @yes_option
-@click.option("-n", "--dry-run", cls=LegacyNOption, is_flag=True, help="Only show what would be changed.")
+@click.option("--dry-run", is_flag=True, help="Only show what would be changed.")
 @click.option("--skip-unreachable", is_flag=True, help="Leave out nodes whose daemon cannot be reached.")
 @click.option(
     "--via",

@@ -77,14 +77,6 @@ class NodeType(click.ParamType):  # type: ignore[type-arg]  # click before 8.2 h
 NODE: Final = NodeType()
 
 
-class LegacyNOption(click.Option):
-    """An option with -n as a hidden alias for old scripts. Elsewhere -n means --node."""
-
-    def get_help_record(self, ctx: click.Context) -> tuple[str, str] | None:
-        record = super().get_help_record(ctx)
-        return None if record is None else (record[0].removeprefix("-n, "), record[1])
-
-
 class CtlCommand(click.Command):
     """A command with the options --json and --only."""
 
@@ -119,7 +111,6 @@ class Group(click.Group):
     modules: Modules that add commands to the group when they are imported.
     sections: The sections at the top of the help: title -> names of commands.
     plumbing: Commands that only `help --all` and the manual page list.
-    aliases: Old name -> current name. Old names still work.
     """
 
     command_class = CtlCommand
@@ -130,20 +121,17 @@ class Group(click.Group):
         modules: Sequence[str] = (),
         sections: Mapping[str, Sequence[str]] | None = None,
         plumbing: Sequence[str] = (),
-        aliases: Mapping[str, str] | None = None,
         **kwargs: Any,
     ) -> None:
         super().__init__(*args, **kwargs)
         self._modules = modules
         self._sections = sections or {}
         self._plumbing = plumbing
-        self._aliases = aliases or {}
 
     def list_commands(self, ctx: click.Context) -> list[str]:
         return [name for names in self._all_sections().values() for name in names]
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
-        cmd_name = self._aliases.get(cmd_name, cmd_name)
         command = super().get_command(ctx, cmd_name)
         for module in self._modules:
             if command is not None:
@@ -224,11 +212,10 @@ class LazyGroup(Group):
         self._entries = rows
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
-        name = self._aliases.get(cmd_name, cmd_name)
-        if name not in self._entries:
+        if cmd_name not in self._entries:
             return None
-        module = importlib.import_module(f"ctdbpy.cli.ctdbctl.{self._entries[name][0]}")
-        command: click.Command = getattr(module, name.replace("-", "_"))
+        module = importlib.import_module(f"ctdbpy.cli.ctdbctl.{self._entries[cmd_name][0]}")
+        command: click.Command = getattr(module, cmd_name.replace("-", "_"))
         return command
 
     def _names(self) -> list[str]:
@@ -243,10 +230,9 @@ def group(
     *modules: str,
     sections: Mapping[str, Sequence[str]] | None = None,
     plumbing: Sequence[str] = (),
-    aliases: Mapping[str, str] | None = None,
 ) -> Group:
     """A group with this help text. The other parameters are those of `Group`."""
-    return Group(help=text, modules=modules, sections=sections, plumbing=plumbing, aliases=aliases)
+    return Group(help=text, modules=modules, sections=sections, plumbing=plumbing)
 
 
 def prints_result(function: Callable[Concatenate[Session, _P], Answer | Typed]) -> Callable[_P, None]:

@@ -48,7 +48,6 @@ ip = group(
         *("info", "connections", "connection-add", "connection-delete"),
         *("kill", "wake", "announce", "link-state"),
     ),
-    aliases={"link": "link-state"},
 )
 
 

@@ -40,7 +40,6 @@ node = group(
         *("enable", "stop", "continue", "ban", "unban", "status", "history", "statistics-reset", "file"),
         *("memory", "pid", "ping", "pnn", "port-free", "process", "runstate"),
     ),
-    aliases={"roles": "role"},
 )
 
 

@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from ctdbpy.client.configurations import compare, skewed_clocks
 from ctdbpy.diagnosis.checks.network import Packet, blocking_rules, diagnose_port
+from ctdbpy.diagnosis.configuration.comparison import compare, skewed_clocks
 from ctdbpy.wire.structures import ConfigurationReport
 
 Expressions = list[dict[str, Any]]
@@ -164,7 +164,7 @@ def test_a_port_without_a_listener_and_an_open_one_are_distinguished() -> None:
 def test_a_clock_counts_as_wrong_only_if_the_difference_exceeds_the_answers_delay() -> None:
     clocks = (9_000_000, 7_900_000, 13_100_000)
     reports = {pnn: ConfigurationReport(wall_us) for pnn, wall_us in enumerate(clocks)}
-    said = [each.text for each in skewed_clocks(reports, 9_000_000, 12_000_000)]
+    said = [str(each) for each in skewed_clocks(reports, 9_000_000, 12_000_000)]
     assert said == [
         "node 1: its clock is 1.1 s behind this node's; run NTP on all nodes",
         "node 2: its clock is 1.1 s ahead of this node's; run NTP on all nodes",
@@ -181,23 +181,13 @@ def test_a_setting_that_an_older_release_lacks_is_no_difference() -> None:
     assert "a different node 2: '10.0.0.3' on node 0, 'none' on node 1" in finding.text
 
 
-@pytest.mark.parametrize(("more", "findings"), [("", 0), ("tunable PowerOnDelay = 30\n", 1)])
-def test_the_former_default_of_the_pause_tolerance_is_no_difference(more: str, findings: int) -> None:
-    running = (
-        "tunable PauseTolerance = 10\ntunable PowerOnDelay = 30\n",
-        f"tunable PauseTolerance = 0\n{more}",
-    )
-    reports = {pnn: ConfigurationReport(0, running=text) for pnn, text in enumerate(running)}
-    assert len(list(compare(reports, is_file=True))) == findings
-
-
 def test_addresses_that_nodes_see_differently_are_reported() -> None:
     running = {
         0: "node 0 = 10.0.0.1\naddress 192.0.2.1 = /24 on a\naddress 192.0.2.2 = /24 on a\n",
         1: "node 0 = 10.0.0.1\naddress 192.0.2.1 = /25 on a\naddress 10.0.0.1 = /8 on a\n",
     }
     reports = {pnn: ConfigurationReport(0, running=text) for pnn, text in running.items()}
-    assert [(each.level, each.text) for each in compare(reports, is_file=True)] == [
+    assert [(each.level.name.lower(), str(each)) for each in compare(reports, is_file=True)] == [
         ("error", "public address 192.0.2.1 has different prefix lengths: '/24' on node 0, '/25' on node 1"),
         ("error", "public address 10.0.0.1 is the private address of node 0"),
         ("warning", "only one node may host 192.0.2.2, 10.0.0.1: no other node can take over when it fails"),
