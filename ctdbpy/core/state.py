@@ -24,8 +24,8 @@ from ctdbpy.core.model.roles import Leadership
 from ctdbpy.core.ports import RecordEngine
 from ctdbpy.core.quorum import Quorum as Quorum
 from ctdbpy.core.quorum import QuorumConfig, QuorumRule
-from ctdbpy.policy.action import ActionPolicy
 from ctdbpy.policy.comparison import Faults
+from ctdbpy.policy.rule import AppliedRules
 from ctdbpy.wire.constants import (
     BROADCAST_ACTIVE,
     BROADCAST_ALL,
@@ -810,9 +810,9 @@ class State:
         return link_allowance_s(self.tunables.pause_tolerance)
 
     @property
-    def action_policy(self) -> ActionPolicy:
+    def rules(self) -> AppliedRules:
         """Decides which automatic actions are due."""
-        return ActionPolicy(self.tunables.pause_tolerance, self.is_cluster_paused)
+        return AppliedRules(self.tunables.pause_tolerance, self.is_cluster_paused)
 
     def remote_lease_s(self, pnn: int) -> float:
         """On the leader: for how many seconds a remote node that gets no more leases may still serve."""

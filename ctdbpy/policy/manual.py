@@ -5,12 +5,12 @@ from __future__ import annotations
 
 from typing import Final
 
-from ctdbpy.policy import actions
-from ctdbpy.policy.action import Action, Purpose
+from ctdbpy.policy import rules
+from ctdbpy.policy.rule import Purpose, Rule
 
 _HEAD: Final = """\
 # The policy of automatic actions
-<!-- Generated from ctdbpy/policy/actions.py. Do not edit. -->
+<!-- Generated from ctdbpy/policy/rules.py. Do not edit. -->
 
 These tables list what the cluster does by itself, and
 [Automatic actions](../concepts/automatic-actions.md) explains their rules.
@@ -29,31 +29,44 @@ _SECTIONS: Final = {
 _COLUMNS: Final = ("scope", "step", "evidence", "delay", "ends when", "not when")
 
 
-def all_actions() -> dict[str, Action]:
+def all_rules() -> dict[str, Rule]:
     """The rows of the policy by name, in their order."""
-    return {name: value for name, value in vars(actions).items() if isinstance(value, Action)}
+    return {name: value for name, value in vars(rules).items() if isinstance(value, Rule)}
 
 
 def render() -> str:
     lines = [_HEAD]
     for purpose, (title, introduction) in _SECTIONS.items():
         lines += [f"## {title}", "", introduction, "", _row(*_COLUMNS), "|---" * len(_COLUMNS) + "|"]
-        for each in all_actions().values():
+        for each in all_rules().values():
             if each.purpose is purpose:
-                lines.append(
-                    _row(each.scope, each.step, each.evidence, _delay(each), each.end, each.look_alike)
-                )
+                row = _row(each.scope, each.step, each.evidence, _delay(each), each.end, each.look_alike)
+                limits = {name: _format_limit(name, value) for name, value in each.limits.items()}
+                lines.append(row.format_map(limits))
         lines.append("")
     return "\n".join(lines)
 
 
-def _delay(action: Action) -> str:
+def _delay(rule: Rule) -> str:
     terms = []
-    if action.delay_s:
-        terms.append(f"{action.delay_s:g} s")
-    if action.adds_tolerance:
+    if rule.delay_s:
+        terms.append(f"{rule.delay_s:g} s")
+    if rule.adds_tolerance:
         terms.append("`PauseTolerance`")
     return " plus ".join(terms) or "none"
+
+
+def _format_limit(name: str, value: int) -> str:
+    """A limit with the unit that its name ends in."""
+    if name.endswith("_bytes"):
+        return f"{value / (1 << 20):g} MiB"
+    if not name.endswith("_s"):
+        return str(value)
+    if value % 3600 == 0:
+        return "an hour" if value == 3600 else f"{value // 3600} hours"
+    if value > 60 and value % 60 == 0:
+        return f"{value // 60} minutes"
+    return f"{value} s"
 
 
 def _row(*cells: str) -> str:

@@ -34,9 +34,6 @@ log = logging.getLogger(__name__)
 #: The event for the exit of a service's main process. No daemon sends it.
 EXIT_EVENT: Final = "service-ended"
 _RESTARTS_OPTION: Final = "CTDB_SERVICE_RESTARTS"
-_DEFAULT_RESTARTS: Final = 3
-#: A restart counts towards the limit for this long.
-_WINDOW_S: Final = 600
 _READY_TIMEOUT_S: Final = 12.0
 _READY_INTERVAL_S: Final = 0.05
 _DAEMON_TIMEOUT_S: Final = 5.0
@@ -87,7 +84,7 @@ def monitor(node: Node, service: SupervisedService, check: Callable[[], None]) -
             check_error = _error_of(check)
     if count := len(_recent_restarts(node, service)):
         node.conditions.append(
-            codes.SERVER_CRASHED(server=service.daemon.process, minutes=_WINDOW_S // 60, count=count)
+            codes.SERVER_CRASHED(server=service.daemon.process, minutes=_window_s() // 60, count=count)
         )
     if failure:
         raise ServiceError(f"{check_error}; {failure}" if check_error else failure)
@@ -188,8 +185,8 @@ def _restart(node: Node, service: SupervisedService, record: _Supervision) -> _S
     """Start the service if it has restarts left. Returns the state to store in case the restart fails."""
     name, restarts = service.daemon.process, _recent_restarts(node, service)
     if not _has_restart_left(node, service):
-        limit = node.option_int(_RESTARTS_OPTION, _DEFAULT_RESTARTS)
-        advice = "fix the cause, and start it" + (f", or wait {_WINDOW_S // 60} minutes" if limit else "")
+        limit = _restarts_max(node)
+        advice = "fix the cause, and start it" + (f", or wait {_window_s() // 60} minutes" if limit else "")
         reason = record.failure or f"{name} has crashed"
         failure = f"{reason}; no restart is left ({_RESTARTS_OPTION}={limit}): {advice}"
         return replace(record, failure=failure, is_abandoned=True)
@@ -224,13 +221,27 @@ def wait_ready(node: Node, service: SupervisedService) -> None:
 
 
 def _has_restart_left(node: Node, service: SupervisedService) -> bool:
-    return len(_recent_restarts(node, service)) < node.option_int(_RESTARTS_OPTION, _DEFAULT_RESTARTS)
+    return len(_recent_restarts(node, service)) < _restarts_max(node)
 
 
 def _recent_restarts(node: Node, service: SupervisedService) -> list[float]:
     """The times of the restarts that still count."""
     times_s = _RESTARTS.of(service.daemon.process).read(node) or ()
-    return [each for each in times_s if 0 <= time.monotonic() - each < _WINDOW_S]
+    return [each for each in times_s if 0 <= time.monotonic() - each < _window_s()]
+
+
+def _restarts_max(node: Node) -> int:
+    # Imported here, because it would delay the events of a failover.
+    from ctdbpy.policy import rules
+
+    return node.option_int(_RESTARTS_OPTION, rules.RESTART_SERVER.limits["restarts"])
+
+
+def _window_s() -> int:
+    """For how long a restart counts towards the limit."""
+    from ctdbpy.policy import rules
+
+    return rules.RESTART_SERVER.limits["window_s"]
 
 
 def _is_alive(process: str) -> bool:

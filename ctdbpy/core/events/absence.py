@@ -19,13 +19,13 @@ from ctdbpy.core.effects import LogLevel
 from ctdbpy.core.events.events import Events
 from ctdbpy.core.procedures import Runner
 from ctdbpy.core.state import State
-from ctdbpy.policy import actions
+from ctdbpy.policy import rules
 from ctdbpy.wire.constants import RunState
 
 #: The scripts of the failover come first.
 INACTIVE_S: Final = 3.0
 #: Until then the sessions of a suspended node can go on, and they need its services.
-SUSPENDED_S: Final = actions.DROP_ADDRESSES.delay_s
+SUSPENDED_S: Final = rules.DROP_ADDRESSES.delay_s
 RETRY_S: Final = 5.0
 CANCELLED_RETRY_S: Final = 0.1
 

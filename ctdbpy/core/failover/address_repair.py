@@ -17,7 +17,7 @@ from ctdbpy.core.failover.table import AddressEntry, name_addresses
 from ctdbpy.core.inputs import DuplicateIpDetected, InterfacesChanged
 from ctdbpy.core.procedures import Runner
 from ctdbpy.core.state import NOBODY, State
-from ctdbpy.policy import actions
+from ctdbpy.policy import rules
 from ctdbpy.wire.constants import BROADCAST_CONNECTED
 from ctdbpy.wire.srvids import SRVID_TAKEOVER_RUN
 from ctdbpy.wire.structures import SrvidMessage
@@ -146,7 +146,7 @@ class AddressRepair:
             return False
         if self._table.interfaces[entry.interface].has_link:
             return True
-        return self._state.action_policy.is_due(actions.MOVE_FOR_CARRIER, (failures - 1) * REPAIR_INTERVAL_S)
+        return self._state.rules.is_due(rules.MOVE_FOR_CARRIER, (failures - 1) * REPAIR_INTERVAL_S)
 
     def _is_unreachable(self, entry: AddressEntry) -> bool:
         """True if this node is to serve the address, but no working interface has it."""

@@ -11,10 +11,12 @@ from typing import Final
 
 from ctdbpy.core.failover.addresses import LocalAddresses
 from ctdbpy.core.procedures import Runner
+from ctdbpy.policy import rules
 
-INTERVAL_S: Final = 10.0
+INTERVAL_S: Final = rules.RESTORE_NETWORK.limits["interval_s"]
 #: An address is announced in each of its first rounds here, and then in one of so many.
-FIRST_ROUNDS, LATER_ROUNDS = 12, 6
+FIRST_ROUNDS: Final = 12
+LATER_ROUNDS: Final = rules.RESTORE_NETWORK.limits["later_interval_s"] // INTERVAL_S
 
 
 async def refresh_announcements(runner: Runner, addresses: LocalAddresses) -> None:

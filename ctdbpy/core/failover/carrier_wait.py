@@ -13,7 +13,7 @@ from collections.abc import Iterable
 from ctdbpy.core.deadlines import earliest
 from ctdbpy.core.failover.allocation import AddressState
 from ctdbpy.core.state import State
-from ctdbpy.policy.actions import MOVE_FOR_CARRIER
+from ctdbpy.policy.rules import MOVE_FOR_CARRIER
 
 #: An address, and the node that has it.
 _Key = tuple[str, int | None]
@@ -41,7 +41,7 @@ class CarrierWait:
         by_key = {(each.ip, each.pnn): each for each in addresses}
         self._counting = set(by_key)
         self.deadline_s = None
-        delay_s = state.action_policy.delay_s(MOVE_FOR_CARRIER)
+        delay_s = state.rules.delay_s(MOVE_FOR_CARRIER)
         waiting = []
         for key, address in by_key.items():
             due_s = state.now_s + (delay_s - self._counted_s.setdefault(key, 0.0))
@@ -53,7 +53,7 @@ class CarrierWait:
     def _count_time(self) -> None:
         state = self._state
         elapsed_s, self._updated_s = state.now_s - self._updated_s, state.now_s
-        delay_s = state.action_policy.delay_s(MOVE_FOR_CARRIER)
+        delay_s = state.rules.delay_s(MOVE_FOR_CARRIER)
         for key, counted_s in list(self._counted_s.items()):
             if key in self._counting:
                 self._counted_s[key] = min(counted_s + elapsed_s, delay_s)

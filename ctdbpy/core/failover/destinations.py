@@ -19,7 +19,7 @@ from ctdbpy.core.failover.health_comparison import HealthComparison
 from ctdbpy.core.failover.moves import Survey
 from ctdbpy.core.quorum import format_ranges
 from ctdbpy.core.state import State
-from ctdbpy.policy import actions
+from ctdbpy.policy import rules
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.forwarding import KeptAddress
 
@@ -111,7 +111,7 @@ class Destinations:
 
     @property
     def _is_paused(self) -> bool:
-        return not self._state.action_policy.allows(actions.MOVE_FOR_HEALTH)
+        return not self._state.rules.allows(rules.MOVE_FOR_HEALTH)
 
     def _needs_comparison(self, address: AddressState) -> bool:
         """No check is needed to show that clients cannot reach an address."""
@@ -155,7 +155,7 @@ class Destinations:
                 leaving.append(address)
 
         cut_off = [each for each in leaving if each.pnn in self._troubles.without_carrier]
-        delay_s = self._state.action_policy.delay_s(actions.MOVE_FOR_CARRIER)
+        delay_s = self._state.rules.delay_s(rules.MOVE_FOR_CARRIER)
         for address in self._carrier_wait.select_waiting(cut_off):
             self._keep(
                 address, f"node {address.pnn} to get its link back, for {delay_s:g} s (PauseTolerance)"

@@ -20,14 +20,15 @@ from ctdbpy.conditions import codes
 from ctdbpy.core.effects import LogLevel
 from ctdbpy.core.failover.table import AddressEntry, AddressTable, name_addresses
 from ctdbpy.core.state import State
+from ctdbpy.policy import rules
 from ctdbpy.policy.comparison import Faults
 from ctdbpy.wire.constants import NodeFlag
 
 #: One relapse may be chance.
-RELAPSES_MIN: Final = 2
+RELAPSES_MIN: Final = rules.REFUSE_ADDRESS.limits["relapses"]
 #: This node refuses the address for this time. Each further relapse multiplies it by _FACTOR.
-REFUSAL_S: Final = 120.0
-REFUSAL_MAX_S: Final = 3600.0
+REFUSAL_S: Final = rules.REFUSE_ADDRESS.limits["refusal_s"]
+REFUSAL_MAX_S: Final = rules.REFUSE_ADDRESS.limits["refusal_max_s"]
 _FACTOR: Final = 4
 
 

@@ -16,12 +16,12 @@ from ctdbpy.core.failover.address_operations import AddressOperations
 from ctdbpy.core.failover.table import AddressTable
 from ctdbpy.core.procedures import Promise
 from ctdbpy.core.state import State
-from ctdbpy.policy import actions
+from ctdbpy.policy import rules
 
 #: A node is silent for at most this long. By then Windows has timed out its sessions. Until then the node's
 #: processes keep their locks in the cluster file system, unless it learns that another host has its
 #: addresses.
-SILENT_MAX_S: Final = actions.DROP_ADDRESSES.delay_s
+SILENT_MAX_S: Final = rules.DROP_ADDRESSES.delay_s
 
 
 class AddressSilence:

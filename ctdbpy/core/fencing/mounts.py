@@ -28,6 +28,7 @@ from ctdbpy.core.model.parts import Part
 from ctdbpy.core.model.roles import ServiceState
 from ctdbpy.core.procedures import Promise, Runner
 from ctdbpy.core.state import NOBODY, State
+from ctdbpy.policy import rules
 from ctdbpy.wire.constants import NodeFlag, RunState
 
 #: The mounts are probed at this interval, and sooner while this node may have been released.
@@ -40,7 +41,14 @@ LATE_RELEASE_S: Final = 10.0
 #: After a suspension, clients wait at most this long for a probe. An evicted mount answers at once.
 VERIFY_TIMEOUT_S: Final = 2.0
 #: Waits between attempts to mount. The last one repeats. They begin again after a pause of `STABLE_S`.
-BACKOFF_S: Final = (1.0, 2.0, 4.0, 8.0, 15.0, 30.0)
+BACKOFF_S: Final = (
+    rules.REPLACE_MOUNT.limits["retry_s"],
+    2,
+    4,
+    8,
+    15,
+    rules.REPLACE_MOUNT.limits["retry_max_s"],
+)
 STABLE_S: Final = 30.0
 _DEAD: Final = (MountState.EVICTED, MountState.CRASHED, MountState.UNMOUNTED)
 _WARNING_KEY: Final = "mounts"

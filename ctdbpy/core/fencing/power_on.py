@@ -17,14 +17,15 @@ from ctdbpy.core.inputs import Fenced, PoweredOn
 from ctdbpy.core.procedures import Procedure, Promise, Runner
 from ctdbpy.core.state import State
 from ctdbpy.errors import ProtocolError
+from ctdbpy.policy import rules
 from ctdbpy.wire.constants import BROADCAST_CONNECTED
 from ctdbpy.wire.fences import PowerCut
 from ctdbpy.wire.srvids import SRVID_POWER_CUT
 
 #: A node is powered on at most this often within WINDOW_S. A broken host would otherwise disturb the cluster
 #: after each boot.
-POWER_ONS_MAX: Final = 3
-WINDOW_S: Final = 24 * 3600.0
+POWER_ONS_MAX: Final = rules.FENCE.limits["power_ons"]
+WINDOW_S: Final = rules.FENCE.limits["window_s"]
 #: Devices that fail are asked again for this long. After that, somebody may be working on the host.
 RETRY_FOR_S: Final = 3600.0
 

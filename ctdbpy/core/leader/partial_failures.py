@@ -2,7 +2,7 @@
 """Takes the least step that helps against a node that is clearly worse than the others.
 
 Each node probes its parts, warns of a fault, and reports it in its profile. If one node alone has a fault for
-the delay of `policy.actions`, then
+the delay of `policy.rules`, then
 
 1. that node turns unhealthy, so that `failover.health_comparison` moves its addresses to a better node;
 2. the leader bans it, if the fault also harms the clients of other nodes;
@@ -41,21 +41,22 @@ from ctdbpy.core.model.parts import (
 )
 from ctdbpy.core.procedures import Runner
 from ctdbpy.core.state import NOBODY, State
-from ctdbpy.policy import actions
+from ctdbpy.policy import rules
 from ctdbpy.policy.comparison import Report
 from ctdbpy.wire.constants import NodeFlag
 
-INTERVAL_S: Final = 0.5
+#: The leader pings each node WINDOW times within the time that the policy compares.
+INTERVAL_S: Final = rules.BAN_FOR_PAUSES.limits["window_s"] / WINDOW
 #: An I/O error of this node's disk makes it unhealthy after this time, because no pause explains that.
-ERROR_CONFIRM_S: Final = 3.0
+ERROR_CONFIRM_S: Final = rules.UNHEALTHY_FOR_PART.limits["io_error_s"]
 #: A node without storage leaves the leader this long to ban it. Only the ban ends its hung smbd processes.
 BAN_FIRST_S: Final = 2.0
 #: After a stall of the storage, a busy node gets as long again for its queued writes, but at most this time.
 CATCH_UP_MAX_S: Final = 30.0
 #: A ban ends when the part has worked for this time, and twice as long after each relapse.
-RECOVERED_S: Final = 10.0
+RECOVERED_S: Final = rules.BAN_FOR_PART.limits["recovered_s"]
 #: For this time, a pause shows in the reports as late answers.
-_PAUSE_SHOWS_S: Final = WINDOW * INTERVAL_S + actions.REPORT_S
+_PAUSE_SHOWS_S: Final = WINDOW * INTERVAL_S + rules.REPORT_S
 #: With these, the node holds up the records or the files of all nodes.
 _HARMS_OTHERS: Final = (Part.STORAGE, Part.DISK, Part.LINK)
 
@@ -217,10 +218,10 @@ class PartialFailures:
         state = self._state
         if part not in _HARMS_OTHERS:
             return False
-        action = actions.BAN_FOR_PART
+        rule = rules.BAN_FOR_PART
         if part is Part.LINK and not self._is_losing_packets(pnn):
-            action = actions.BAN_FOR_PAUSES
-        return state.action_policy.is_due(action, self._worse_for_s(pnn, part))
+            rule = rules.BAN_FOR_PAUSES
+        return state.rules.is_due(rule, self._worse_for_s(pnn, part))
 
     def _is_losing_packets(self, pnn: int) -> bool:
         """Whether a slow node's answers are late even now, and no pause explains that."""
@@ -243,7 +244,7 @@ class PartialFailures:
             return worse_s >= ERROR_CONFIRM_S
         if part is Part.STORAGE:
             worse_s -= BAN_FIRST_S
-        return state.action_policy.is_due(actions.UNHEALTHY_FOR_PART, worse_s)
+        return state.rules.is_due(rules.UNHEALTHY_FOR_PART, worse_s)
 
     def _set_fault(self) -> None:
         """It lasts as long as the probe fails, whatever the other nodes find once they have its work."""
@@ -260,7 +261,7 @@ class PartialFailures:
         elif state.is_leader and state.tunables.enable_bans and worse and self._can_spare(worse[0][0]):
             pnn, part = worse[0]
             period_s = state.tunables.recovery_ban_period
-            hold_s = RECOVERED_S
+            hold_s: float = RECOVERED_S
             if last and last.pnn == pnn and state.now_s - last.failed_s < 2 * period_s:
                 hold_s = min(2 * last.hold_s, period_s)
             self._ban = _Ban(pnn, part, state.now_s, hold_s)
@@ -276,7 +277,7 @@ class PartialFailures:
 
     def _review(self, ban: _Ban) -> None:
         state = self._state
-        is_pending = state.now_s < ban.renew_s - state.tunables.recovery_ban_period / 2 + actions.REPORT_S
+        is_pending = state.now_s < ban.renew_s - state.tunables.recovery_ban_period / 2 + rules.REPORT_S
         is_banned = ban.pnn in self._reports and (is_pending or state.nodes[ban.pnn].flags & NodeFlag.BANNED)
         if not is_banned or not (state.is_leader or ban.pnn == state.pnn):
             ban.is_over = True  # `membership.flags` ends the ban of a leader that has gone.

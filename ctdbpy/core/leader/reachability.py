@@ -12,11 +12,12 @@ from ctdbpy.core.leader.recovery_triggers import NodeView
 from ctdbpy.core.membership.bans import Bans
 from ctdbpy.core.quorum import format_nodes
 from ctdbpy.core.state import ALIVE, State
+from ctdbpy.policy import rules
 from ctdbpy.wire.constants import NodeFlag
 
 #: How long a link between two other nodes may be missing before one of them is banned. The link may come
 #: back, or one of the nodes may turn out to be dead.
-GRACE_S: Final = 2.0
+GRACE_S: Final = rules.BAN_FOR_CUT_LINK.limits["grace_s"]
 #: The same for a link that has worked before. Clients wait meanwhile, and neither node has to start first.
 CUT_GRACE_S: Final = 1.1
 #: How long a link may be missing if a nodes file lacks one of the two nodes. If an administrator has the
@@ -29,10 +30,10 @@ RECONNECT_WAIT_S: Final = 1.0
 #: long enough to see whether one of them is lost to all nodes.
 FLAP_THRESHOLD: Final = 2
 SHORT_GRACE_S: Final = 0.7
-FLAP_WINDOW_S: Final = 60.0
+FLAP_WINDOW_S: Final = rules.BAN_FOR_CUT_LINK.limits["hold_max_s"]
 #: A node that was banned for this twice in a row is unbanned after it has reached the others for this long.
 #: The time doubles with each further ban, up to FLAP_WINDOW_S.
-STABLE_S: Final = 5.0
+STABLE_S: Final = rules.BAN_FOR_CUT_LINK.limits["hold_s"]
 
 _Pair = tuple[int, int]
 

@@ -19,10 +19,11 @@ from ctdbpy.core.messaging.requests import ControlReply
 from ctdbpy.core.messaging.routing import ControlRouter
 from ctdbpy.core.procedures import Promise
 from ctdbpy.core.state import State
+from ctdbpy.policy import rules
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.structures import BanState
 
-FIRST_BAN_S: Final = 5
+FIRST_BAN_S: Final = rules.BAN_FOR_FAILURES.limits["first_ban_s"]
 
 
 @dataclass(slots=True)

@@ -24,6 +24,7 @@ from ctdbpy.core.messaging.routing import ControlRouter
 from ctdbpy.core.model.node_history import SELF_REPORTED
 from ctdbpy.core.model.roles import Term
 from ctdbpy.core.state import NOBODY, State
+from ctdbpy.policy import rules
 from ctdbpy.wire.constants import BROADCAST_CONNECTED, NodeFlag, RecoveryMode, RunState
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.structures import BanState, NodeFlagChange
@@ -36,7 +37,7 @@ FREEZE_RETRY_S: Final = 5.0
 #: A node that is banned for its disk measures the free space at this interval.
 SPACE_INTERVAL_S: Final = 1.0
 #: That ban ends when the free space has grown by this much. Only the next recovery shows what is enough.
-SPACE_GAIN_BYTES: Final = 1 << 20
+SPACE_GAIN_BYTES: Final = rules.BAN_FOR_FAILURES.limits["space_gain_bytes"]
 _OVER: Final = "the ban is over"
 _KNOWN_FLAGS: Final = NodeFlag.INACTIVE | NodeFlag.DISABLED
 

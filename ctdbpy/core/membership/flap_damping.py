@@ -24,16 +24,17 @@ from ctdbpy.core.messaging.requests import refuse
 from ctdbpy.core.messaging.routing import TIMED_OUT
 from ctdbpy.core.procedures import Runner
 from ctdbpy.core.state import State
+from ctdbpy.policy import rules
 from ctdbpy.wire.constants import INVALID_GENERATION, Capability
 
 #: The wait before the second return. It doubles with each further one, up to RecoveryBanPeriod.
-FIRST_WAIT_S: Final = 5.0
+FIRST_WAIT_S: Final = rules.BAN_FOR_FAILURES.limits["first_ban_s"]
 #: The longest wait if the leader would be the only active node, or if the active nodes are no majority.
 ALONE_WAIT_S: Final = 30.0
 #: A node's failures are forgotten after it has taken part for this long, and for as long as its last wait.
-STABLE_S: Final = 60.0
+STABLE_S: Final = rules.BAN_FOR_FAILURES.limits["window_s"]
 #: The reason for a wait counts the failures of this period.
-REPORT_WINDOW_S: Final = 60.0
+REPORT_WINDOW_S: Final = STABLE_S
 #: A node that does not confirm its wait within this time is disconnected.
 CONFIRM_S: Final = 1.0
 #: How long a recovery waits for one step of a joining node: normally, and if it has made one fail before.

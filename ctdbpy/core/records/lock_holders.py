@@ -24,13 +24,13 @@ from ctdbpy.core.messaging.routing import TIMED_OUT
 from ctdbpy.core.model.parts import Part
 from ctdbpy.core.procedures import Promise
 from ctdbpy.core.state import NOBODY, Database, FreezeState, State
-from ctdbpy.policy import actions
+from ctdbpy.policy import rules
 from ctdbpy.wire.lock_holders import LockHolder, LockHolders
 
 #: The log names the holders when a freeze has waited for this long.
 LOG_AFTER_S: Final = 5.0
 #: How long a killed process gets to exit.
-EXIT_S: Final = 5.0
+EXIT_S: Final = rules.KILL_RECOVERY_BLOCKER.limits["exit_s"]
 
 
 class FreezeBlockers:
@@ -96,7 +96,7 @@ class FreezeBlockers:
         self._idle_since_s[database.db_id] = idle
         for holder, since_s in idle.items():
             idle_s = state.now_s - since_s
-            if state.action_policy.is_due(actions.KILL_RECOVERY_BLOCKER, idle_s):
+            if state.rules.is_due(rules.KILL_RECOVERY_BLOCKER, idle_s):
                 kill_holder(
                     state, database, holder, f"has done nothing for {idle_s:.0f} s, while all nodes wait"
                 )
@@ -114,7 +114,7 @@ class FreezeBlockers:
         }
         budget_s = max(
             state.configured_tunables.recover_timeout - EXIT_S,
-            state.action_policy.delay_s(actions.KILL_RECOVERY_BLOCKER),
+            state.rules.delay_s(rules.KILL_RECOVERY_BLOCKER),
         )
         for holder, since_s in blocking.items():
             if (waited_s := state.now_s - since_s) >= budget_s:

@@ -16,13 +16,13 @@ from ctdbpy.conditions import codes
 from ctdbpy.core.model.parts import Part
 from ctdbpy.core.records.lock_holders import awaits_daemon, kill_holder
 from ctdbpy.core.state import FreezeState, State
-from ctdbpy.policy import actions
+from ctdbpy.policy import rules
 from ctdbpy.wire.lock_holders import ContendedLock
 from ctdbpy.wire.sites import LOCKS
 
 NAME_AFTER_S: Final = 6.0
 #: Only the users of one record wait. So a low PauseTolerance is no reason to kill sooner.
-KILL_AFTER_S: Final = 20.0
+KILL_AFTER_S: Final = rules.KILL_RECORD_HOLDER.limits["wait_min_s"]
 #: In a longer gap between two samples this host was paused, and the holder with it.
 _GAP_MAX_S: Final = 2.0
 _NAMED_MAX: Final = 3
@@ -50,9 +50,7 @@ class StuckHolders:
                 is_stuck = lock.cpu_time == wait.cpu_time and self._waits_for_nothing(lock)
                 wait.cpu_time, wait.waited_s = lock.cpu_time, wait.waited_s + gap_s
                 wait.idle_s = wait.idle_s + gap_s if is_stuck else 0.0
-            if wait.idle_s >= KILL_AFTER_S and state.action_policy.is_due(
-                actions.KILL_RECORD_HOLDER, wait.idle_s
-            ):
+            if wait.idle_s >= KILL_AFTER_S and state.rules.is_due(rules.KILL_RECORD_HOLDER, wait.idle_s):
                 reason = f"has done nothing for {wait.idle_s:.0f} s, while others wait"
                 kill_holder(state, state.databases[lock.db_id], lock.holder, reason)
         self._warn()

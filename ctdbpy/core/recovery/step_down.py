@@ -17,17 +17,17 @@ from ctdbpy.core.effects import LogLevel
 from ctdbpy.core.membership.bans import Bans
 from ctdbpy.core.recovery.control_round import RecoveryError
 from ctdbpy.core.state import NOBODY, State
-from ctdbpy.policy import actions
+from ctdbpy.policy import rules
 from ctdbpy.wire.constants import Capability
 
 #: The leader acts when recoveries have failed for GRACE_PERIOD_S, and more often than FAILURES_MAX or the ban
 #: limit, whichever is lower.
-GRACE_PERIOD_S: Final = actions.STEP_DOWN.delay_s
+GRACE_PERIOD_S: Final = rules.STEP_DOWN.delay_s
 FAILURES_MAX: Final = 12
 #: How long a leader that has stepped down does not lead: the first value, doubled each time up to the second.
-BACKOFF_S: Final = (30.0, 300.0)
+BACKOFF_S: Final = (rules.STEP_DOWN.limits["backoff_s"], rules.STEP_DOWN.limits["backoff_max_s"])
 #: If no other node leads, it may lead again after this time.
-LEADERLESS_TIMEOUT_S: Final = 5.0
+LEADERLESS_TIMEOUT_S: Final = rules.STEP_DOWN.limits["leaderless_s"]
 
 _WARNING_KEY: Final = "recoveries"
 

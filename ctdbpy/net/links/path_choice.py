@@ -7,11 +7,13 @@ from collections import deque
 from dataclasses import dataclass, field
 from typing import Final
 
+from ctdbpy.policy import rules
+
 #: A path is down after so many failed probes in a row.
-FAILURES: Final = 3
+FAILURES: Final = rules.SECOND_PATH.limits["failures"]
 #: Traffic returns to the first path after so many good probes in a row. It also leaves that path if FAILURES
 #: of so many probes have failed there alone, and none on the second path.
-SUCCESSES: Final = 40
+SUCCESSES: Final = rules.SECOND_PATH.limits["probes"]
 
 
 @dataclass(slots=True)

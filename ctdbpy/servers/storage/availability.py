@@ -23,7 +23,7 @@ from ctdbpy.client.quorum import profiles_of
 from ctdbpy.conditions.condition import Condition
 from ctdbpy.config.schema import mounts
 from ctdbpy.errors import CheckError, ClientError, ServiceError, StoreError
-from ctdbpy.policy import actions, comparison
+from ctdbpy.policy import comparison, rules
 from ctdbpy.runtime import addresses, node_actions, supervisor
 from ctdbpy.runtime.node import Node
 from ctdbpy.runtime.script_database import Topic
@@ -36,7 +36,7 @@ from ctdbpy.wire.profiles import Profile
 from ctdbpy.wire.structures import NodeEntry
 
 #: The same peers have to be better for so long. An administrator unmounts on one node after the other.
-DELAY_S: Final = actions.UNHEALTHY_FOR_SHARE.delay_s
+DELAY_S: Final = rules.UNHEALTHY_FOR_SHARE.delay_s
 #: The longest delay if the better peers keep changing. Under ctdbd it is the only one: a peer reports a
 #: read-only file system only at its next regular check.
 DELAY_MAX_S: Final = 30.0

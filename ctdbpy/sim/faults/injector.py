@@ -16,7 +16,7 @@ from ctdbpy.core.leader.partial_failures import INTERVAL_S
 from ctdbpy.core.membership.promptness import WINDOW
 from ctdbpy.core.state import NOBODY, Quorum
 from ctdbpy.net.heartbeats.protocol import Heartbeats
-from ctdbpy.policy import actions
+from ctdbpy.policy import rules
 from ctdbpy.sim.faults import intruders
 from ctdbpy.sim.faults.arbiter import ARBITER_FAULTS, ArbiterFaults
 from ctdbpy.sim.faults.background import BackgroundFaults
@@ -562,7 +562,7 @@ class FaultInjector:
         self._wait_for_comparison(node)
 
     def _wait_for_comparison(self, node: SimNode) -> None:
-        self._world.run(node.node.state.action_policy.delay_s(actions.BAN_FOR_PART) + INTERVAL_S)
+        self._world.run(node.node.state.rules.delay_s(rules.BAN_FOR_PART) + INTERVAL_S)
 
     # -- faults during a recovery --------------------------------------------------------------------
 

@@ -40,7 +40,7 @@ from ctdbpy.daemon.helpers.storage_drivers.driver import (
 from ctdbpy.daemon.helpers.storage_drivers.evicted_smbds import EvictedSmbds
 from ctdbpy.daemon.helpers.storage_drivers.libceph import CephClient, CephError
 from ctdbpy.errors import HostError
-from ctdbpy.policy import actions
+from ctdbpy.policy import rules
 from ctdbpy.waiting import attempts, sleep_until
 from ctdbpy.wire.profiles import NO_ADDRESS
 
@@ -55,7 +55,7 @@ _JOURNAL_WAIT_S: Final = 5.0
 _POLL_S: Final = 0.05
 #: One attempt waits this long for a client's stat. Attempts stop waiting this long before Ceph's own timeout.
 _STAT_WAIT_S: Final = 5.0
-_BEFORE_TIMEOUT_S: Final = 15.0
+_BEFORE_TIMEOUT_S: Final = rules.RESTART_MDS.limits["before_timeout_s"]
 _STAT_POLL_S: Final = 0.1
 #: One attempt waits this long for an MDS that restarts.
 _RESTART_WAIT_S: Final = 15.0
@@ -417,7 +417,7 @@ class CephFsDriver(EvictingDriver):
         is_closed, needs_restart = True, False
         for _ in attempts(_STAT_POLL_S, _STAT_WAIT_S):
             stats = self._dangerous_stats(sessions)
-            old = {pair for pair in stats if pair[1].age_s >= actions.RESTART_MDS.delay_s}
+            old = {pair for pair in stats if pair[1].age_s >= rules.RESTART_MDS.delay_s}
             waiting = {stat.client_id for _rank, stat in stats}
             is_late = time.monotonic() >= until_s
             if is_late and not old:
@@ -462,7 +462,7 @@ class CephFsDriver(EvictingDriver):
         if awaited - clients:
             self._waited_for_other_s = time.monotonic()
             return False
-        return bool(awaited) and time.monotonic() >= self._waited_for_other_s + actions.RESTART_MDS.delay_s
+        return bool(awaited) and time.monotonic() >= self._waited_for_other_s + rules.RESTART_MDS.delay_s
 
     def _evict_in_restart(self, sessions: Collection[Session], ranks: set[Rank]) -> bool:
         """Like `_evict`, but the MDSs of these ranks restart first, and so forget all requests.

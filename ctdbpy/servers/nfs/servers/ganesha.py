@@ -19,6 +19,7 @@ from ctdbpy.errors import InvalidArgument, ServiceError
 from ctdbpy.host.files.atomic import rewrite_file
 from ctdbpy.net.rpc import oncrpc
 from ctdbpy.net.rpc.oncrpc import RpcService
+from ctdbpy.policy import rules
 from ctdbpy.runtime import addresses, commands, service_control
 from ctdbpy.runtime.node import Node
 from ctdbpy.runtime.service_control import Daemon
@@ -56,7 +57,7 @@ _RPC_TIMEOUT_S: Final = 2.0
 _START_MAX_S: Final = 300.0
 _POLL_INTERVAL_S: Final = 0.02
 #: A release ends each lock in the file system, one after the other.
-_RELEASE_TIMEOUT_S: Final = 20.0
+_RELEASE_TIMEOUT_S: Final = rules.KILL_NFS_SERVER.limits["timeout_s"]
 #: NFS-Ganesha's grace event codes. _RELEASE_IP takes a part of a client's name, or
 #: in new releases an address. _TAKE_IP takes an address.
 _JUST_GRACE: Final = 0

@@ -3,7 +3,8 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from collections.abc import Mapping
+from dataclasses import dataclass, field
 from enum import Enum, StrEnum, auto
 
 
@@ -30,8 +31,8 @@ class Scope(StrEnum):
     CLUSTER = "the cluster"
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Action:
+@dataclass(frozen=True, slots=True, kw_only=True, eq=False)
+class Rule:
     """One row of the policy. Its texts are Markdown, for the page of automatic actions.
 
     Attributes:
@@ -40,6 +41,7 @@ class Action:
         adds_tolerance: A tolerated pause can cause the same evidence, so PauseTolerance adds to the delay.
         end: What ends the action.
         look_alike: A harmless event with similar evidence, which must not start the action.
+        limits: The numbers that the code takes from this row. The texts name each one, as `{window_s}`.
     """
 
     purpose: Purpose
@@ -50,23 +52,24 @@ class Action:
     adds_tolerance: bool = False
     end: str
     look_alike: str
+    limits: Mapping[str, int] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)
-class ActionPolicy:
+class AppliedRules:
     """The table, applied to a cluster as it is now."""
 
     pause_tolerance_s: float
     is_cluster_paused: bool = False
 
-    def allows(self, action: Action) -> bool:
-        return not (self.is_cluster_paused and action.purpose is Purpose.AVAILABILITY)
+    def allows(self, rule: Rule) -> bool:
+        return not (self.is_cluster_paused and rule.purpose is Purpose.AVAILABILITY)
 
-    def delay_s(self, action: Action) -> float:
-        if action.adds_tolerance:
-            return action.delay_s + self.pause_tolerance_s
-        return action.delay_s
+    def delay_s(self, rule: Rule) -> float:
+        if rule.adds_tolerance:
+            return rule.delay_s + self.pause_tolerance_s
+        return rule.delay_s
 
-    def is_due(self, action: Action, lasted_s: float) -> bool:
+    def is_due(self, rule: Rule, lasted_s: float) -> bool:
         """Whether to act on evidence that has lasted for this time."""
-        return self.allows(action) and lasted_s >= self.delay_s(action)
+        return self.allows(rule) and lasted_s >= self.delay_s(rule)

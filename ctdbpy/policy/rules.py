@@ -1,8 +1,9 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """The policy: everything that the cluster does by itself, with its evidence, delay, scope and end.
 
-The code that collects an action's evidence takes the delay from here, and asks `ActionPolicy` whether to act.
-Leases, fences and recoveries have timeouts of their own, which are part of their evidence.
+The code that collects an action's evidence takes the delay and the limits from here, and asks
+`AppliedRules` whether to act. Leases, fences and recoveries have timeouts of their own, which are part of
+their evidence.
 
 `python -m ctdbpy.policy.manual` prints docs/reference/policy.md from this file. Each look-alike has a test,
 which tests/tidy/look_alikes.txt names.
@@ -12,14 +13,14 @@ from __future__ import annotations
 
 from typing import Final
 
-from ctdbpy.policy.action import Action, Purpose, Scope
+from ctdbpy.policy.rule import Purpose, Rule, Scope
 
 #: Another node with the same fault reports it within this time.
 REPORT_S: Final = 6.0
 
 # -- for a better service --------------------------------------------------------------------------
 
-MOVE_FOR_HEALTH: Final = Action(
+MOVE_FOR_HEALTH: Final = Rule(
     purpose=Purpose.AVAILABILITY,
     scope=Scope.NODE,
     step="Its addresses [move to a better node](../concepts/failover.md)",
@@ -29,7 +30,7 @@ MOVE_FOR_HEALTH: Final = Action(
     end="it is healthy again, and gets its addresses back",
     look_alike="all nodes share the fault, but check at different times",
 )
-MOVE_FOR_CARRIER: Final = Action(
+MOVE_FOR_CARRIER: Final = Rule(
     purpose=Purpose.AVAILABILITY,
     scope=Scope.ADDRESS,
     step="It moves to a node with a link",
@@ -38,7 +39,7 @@ MOVE_FOR_CARRIER: Final = Action(
     end="the carrier is back, and the address with it",
     look_alike="the network is restarted, or the ports of a switch return one after the other",
 )
-BAN_FOR_PART: Final = Action(
+BAN_FOR_PART: Final = Rule(
     purpose=Purpose.AVAILABILITY,
     scope=Scope.NODE,
     step="It is banned, and its smbd processes are killed. For its storage, it is also evicted",
@@ -46,76 +47,86 @@ BAN_FOR_PART: Final = Action(
     "storage, disk or private link, which holds up the clients of all nodes",
     delay_s=REPORT_S,
     adds_tolerance=True,
-    end="the part has worked for 10 s, and twice as long after each relapse. An evicted node mounts again",
+    end="the part has worked for {recovered_s}, and twice as long after each relapse. "
+    "An evicted node mounts again",
     look_alike="the storage stalls for all nodes, and only the busiest one notices",
+    limits={"recovered_s": 10},
 )
-BAN_FOR_PAUSES: Final = Action(
+BAN_FOR_PAUSES: Final = Rule(
     purpose=Purpose.AVAILABILITY,
     scope=Scope.NODE,
     step="It is banned",
-    evidence="its host keeps pausing, several times in 15 s, while the other nodes are prompt",
+    evidence="its host keeps pausing, several times in {window_s}, while the other nodes are prompt",
     delay_s=180.0,
     end="as a ban for its link",
     look_alike="a snapshot or a live migration pauses a virtual machine a few times",
+    limits={"window_s": 15},
 )
-KILL_RECORD_HOLDER: Final = Action(
+KILL_RECORD_HOLDER: Final = Rule(
     purpose=Purpose.AVAILABILITY,
     scope=Scope.PROCESS,
     step="A client of the daemon is killed",
     evidence="it does nothing while [others wait for its "
-    "record](../decisions/023-each-database-serves-when-it-is-rebuilt.md#without-a-recovery), for 20 s at "
-    "least",
+    "record](../decisions/023-each-database-serves-when-it-is-rebuilt.md#without-a-recovery), for "
+    "{wait_min_s} at least",
     delay_s=10.0,
     adds_tolerance=True,
     end="at once: its SMB client reconnects",
     look_alike="it waits for the storage, for the daemon or for a CPU",
+    limits={"wait_min_s": 20},
 )
 
 # -- so that the other nodes can go on -------------------------------------------------------------
 
-BAN_FOR_CUT_LINK: Final = Action(
+BAN_FOR_CUT_LINK: Final = Rule(
     purpose=Purpose.FAILOVER,
     scope=Scope.NODE,
     step="One of two nodes is banned",
     evidence="they [cannot reach each other](failover.md#when-one-link-is-cut), or a nodes file "
-    "lacks one of them. They get up to 2 s to connect",
-    end="they reach each other; after repeated cuts, for 5 s to 60 s",
+    "lacks one of them. They get up to {grace_s} to connect",
+    end="they reach each other; after repeated cuts, for {hold_s} to {hold_max_s}",
     look_alike="their link is silent within `PauseTolerance`",
+    limits={"grace_s": 2, "hold_s": 5, "hold_max_s": 60},
 )
-BAN_FOR_FAILURES: Final = Action(
+BAN_FOR_FAILURES: Final = Rule(
     purpose=Purpose.FAILOVER,
     scope=Scope.NODE,
     step="It is banned",
     evidence="it makes recoveries or takeover runs fail, as with a "
     "[full](failover.md#a-full-disk) or read-only `/var/lib/ctdb`; or it has left "
-    "[twice within a minute](../troubleshooting/symptoms.md#flapping-nodes); or it leads, and cannot have "
-    "DLM's lost node fenced",
-    end="5 s are over, and twice as long after each further ban, up to `RecoveryBanPeriod`. Sooner if its "
-    "disk has 1 MiB more free space or can be written again, or if the majority needs a flapping node",
+    "[twice within {window_s}](../troubleshooting/symptoms.md#flapping-nodes); or it leads, and cannot "
+    "have DLM's lost node fenced",
+    end="{first_ban_s} are over, and twice as long after each further ban, up to `RecoveryBanPeriod`. "
+    "Sooner if its disk has {space_gain_bytes} more free space or can be written again, or if the majority "
+    "needs a flapping node",
     look_alike="a busy host is slow, or an administrator restarts its daemon several times",
+    limits={"window_s": 60, "first_ban_s": 5, "space_gain_bytes": 1 << 20},
 )
-STEP_DOWN: Final = Action(
+STEP_DOWN: Final = Rule(
     purpose=Purpose.FAILOVER,
     scope=Scope.NODE,
     step="The leader steps down",
     evidence="its recoveries fail",
     delay_s=10.0,
-    end="30 s are over, up to 300 s after further times; or no node has led for 5 s",
+    end="{backoff_s} are over, up to {backoff_max_s} after further times; or no node has led for "
+    "{leaderless_s}",
     look_alike="one recovery fails, and the next succeeds",
+    limits={"backoff_s": 30, "backoff_max_s": 300, "leaderless_s": 5},
 )
-KILL_RECOVERY_BLOCKER: Final = Action(
+KILL_RECOVERY_BLOCKER: Final = Rule(
     purpose=Purpose.FAILOVER,
     scope=Scope.PROCESS,
     step="A client of the daemon is killed",
     evidence="it does nothing while a recovery [waits for its "
     "record](../decisions/023-each-database-serves-when-it-is-rebuilt.md#a-program-that-does-not-let-go). A "
-    "busy one gets 25 s, and one on a node that is left out no time",
+    "busy one gets until {exit_s} before `RecoverTimeout`, and one on a node that is left out no time",
     delay_s=10.0,
     adds_tolerance=True,
     end="at once: its SMB client reconnects",
     look_alike="it waits for the storage, or for a record of another database",
+    limits={"exit_s": 5},
 )
-SKIP_SCRIPT: Final = Action(
+SKIP_SCRIPT: Final = Rule(
     purpose=Purpose.FAILOVER,
     scope=Scope.NODE,
     step="A failover goes on without its event script. Only its own addresses wait",
@@ -123,7 +134,7 @@ SKIP_SCRIPT: Final = Action(
     end="the script ends or times out",
     look_alike="the scripts of all nodes are slow, or the host is paused",
 )
-EVICT: Final = Action(
+EVICT: Final = Rule(
     purpose=Purpose.FAILOVER,
     scope=Scope.NODE,
     step="It is evicted from the [file system](../how-to/storage.md)",
@@ -132,29 +143,32 @@ EVICT: Final = Action(
     end="it mounts again. The sessions of its next boot are spared",
     look_alike="its daemon is restarted, or its host is paused within `PauseTolerance`",
 )
-RESTART_MDS: Final = Action(
+RESTART_MDS: Final = Rule(
     purpose=Purpose.FAILOVER,
     scope=Scope.CLUSTER,
     step="Ceph's MDS is restarted before an eviction that "
     "[would crash it](../troubleshooting/known-issues.md#cephfs)",
     evidence="the MDS has that fault, and a `stat` of the lost client waits for that client itself; or it "
-    "still waits 15 s before Ceph's own timeout. The driver's option `restart_mds=no` forbids this step",
+    "still waits {before_timeout_s} before Ceph's own timeout. The driver's option `restart_mds=no` "
+    "forbids this step",
     delay_s=2.0,
     end="the MDS or its standby serves again",
     look_alike="the `stat` waits for another client",
+    limits={"before_timeout_s": 15},
 )
-KILL_NFS_SERVER: Final = Action(
+KILL_NFS_SERVER: Final = Rule(
     purpose=Purpose.FAILOVER,
     scope=Scope.SERVER,
     step="NFS-Ganesha is killed, and evicted from CephFS",
-    evidence="a request to free the locks of an address that leaves fails, or gets no answer for 20 s",
+    evidence="a request to free the locks of an address that leaves fails, or gets no answer for {timeout_s}",
     end="it is restarted as after a crash, and clients reclaim their locks",
     look_alike="it frees them late, but in time",
+    limits={"timeout_s": 20},
 )
 
 # -- to protect data -------------------------------------------------------------------------------
 
-SUSPEND: Final = Action(
+SUSPEND: Final = Rule(
     purpose=Purpose.DATA,
     scope=Scope.NODE,
     step="It freezes its databases, and its addresses [go silent](../decisions/026-go-silent-first.md)",
@@ -163,7 +177,7 @@ SUSPEND: Final = Action(
     end="a recovery includes it. Its clients keep their sessions unless the others have gone on without it",
     look_alike="a host or the private network pauses within `PauseTolerance`",
 )
-DROP_ADDRESSES: Final = Action(
+DROP_ADDRESSES: Final = Rule(
     purpose=Purpose.DATA,
     scope=Scope.NODE,
     step="It drops its addresses. An smbd that has [lost its "
@@ -177,7 +191,7 @@ DROP_ADDRESSES: Final = Action(
     "answers",
     look_alike="all nodes are suspended together, and go on together",
 )
-FENCE: Final = Action(
+FENCE: Final = Rule(
     purpose=Purpose.DATA,
     scope=Scope.NODE,
     step="It is [fenced](../how-to/fencing.md): by its devices, by its "
@@ -185,11 +199,12 @@ FENCE: Final = Action(
     "driver `dlm`, or by [eviction](../how-to/fencing.md#eviction-as-the-last-level) as the last level",
     evidence="it is lost, and has not said that it has given up its records and addresses",
     end="the host has booted, or mounted again. It is [powered "
-    "on](fencing.md#the-node-is-powered-on-again) after `PowerOnDelay`, three times a day at most; "
-    "that page says when you have to start it",
+    "on](fencing.md#the-node-is-powered-on-again) after `PowerOnDelay`, {power_ons} times in "
+    "{window_s} at most; that page says when you have to start it",
     look_alike="its daemon is stopped, or its host is paused within `PauseTolerance`",
+    limits={"power_ons": 3, "window_s": 24 * 3600},
 )
-WAIT_FOR_FENCE: Final = Action(
+WAIT_FOR_FENCE: Final = Rule(
     purpose=Purpose.DATA,
     scope=Scope.CLUSTER,
     step="The recovery waits",
@@ -199,7 +214,7 @@ WAIT_FOR_FENCE: Final = Action(
     "also ends with the file system's own timeout, and that for DLM only when DLM goes on",
     look_alike="a fence device fails while its node works",
 )
-WAIT_FOR_DATA: Final = Action(
+WAIT_FOR_DATA: Final = Rule(
     purpose=Purpose.DATA,
     scope=Scope.CLUSTER,
     step="The recovery waits",
@@ -210,7 +225,7 @@ WAIT_FOR_DATA: Final = Action(
     end="such a node connects, or you run `ctdbctl db accept-stale`",
     look_alike="a new cluster starts, or the absent node had left first",
 )
-WAIT_FOR_ARBITER: Final = Action(
+WAIT_FOR_ARBITER: Final = Rule(
     purpose=Purpose.DATA,
     scope=Scope.CLUSTER,
     step="Commits wait",
@@ -219,7 +234,7 @@ WAIT_FOR_ARBITER: Final = Action(
     end="the arbiter answers, or that node returns",
     look_alike="the arbiter is away while both nodes work",
 )
-BAN_FOR_CLUSTER_LOCK: Final = Action(
+BAN_FOR_CLUSTER_LOCK: Final = Rule(
     purpose=Purpose.DATA,
     scope=Scope.NODE,
     step="It bans itself",
@@ -228,7 +243,7 @@ BAN_FOR_CLUSTER_LOCK: Final = Action(
     end="it sees the leader's lock",
     look_alike="the lock is free for a moment, because the leader takes it again",
 )
-CLOSE_SHARE: Final = Action(
+CLOSE_SHARE: Final = Rule(
     purpose=Purpose.DATA,
     scope=Scope.SHARE,
     step="It is closed on that node. The server is stopped only if that fails, or if it is an NFS-Ganesha "
@@ -237,7 +252,7 @@ CLOSE_SHARE: Final = Action(
     end="the mount is back",
     look_alike="its file system is read-only, or the stale line of fstab is for another share",
 )
-STOP_FOR_FILE_IDS: Final = Action(
+STOP_FOR_FILE_IDS: Final = Rule(
     purpose=Purpose.DATA,
     scope=Scope.SERVER,
     step="smbd is stopped",
@@ -245,15 +260,16 @@ STOP_FOR_FILE_IDS: Final = Action(
     end="they agree, or no node with other ids serves any more",
     look_alike="a file system is mounted again with the same ids",
 )
-REPLACE_MOUNT: Final = Action(
+REPLACE_MOUNT: Final = Rule(
     purpose=Purpose.DATA,
     scope=Scope.NODE,
     step="Its servers are killed, and it [mounts again](../how-to/storage.md#a-dead-mount-is-replaced)",
     evidence="CephFS has evicted it, its FUSE process has ended, or the boot could not mount",
-    end="it is a member again, and has mounted. It retries after 1 s to 30 s",
+    end="it is a member again, and has mounted. It retries after {retry_s} to {retry_max_s}",
     look_alike="the mount only hangs, or no share uses it",
+    limits={"retry_s": 1, "retry_max_s": 30},
 )
-NFS_GRACE: Final = Action(
+NFS_GRACE: Final = Rule(
     purpose=Purpose.DATA,
     scope=Scope.CLUSTER,
     step="NFS ports are blocked, and all nodes are in a grace period",
@@ -261,7 +277,7 @@ NFS_GRACE: Final = Action(
     end="the clients have reclaimed, or [their time is up](../internals/nfs.md#the-length-of-a-grace-period)",
     look_alike="an address without NFS clients moves",
 )
-REPLACE_DATABASE: Final = Action(
+REPLACE_DATABASE: Final = Rule(
     purpose=Purpose.DATA,
     scope=Scope.DATABASE,
     step="Its file is written again, and a damaged copy is kept. Programs that hold a lost file open are "
@@ -273,19 +289,20 @@ REPLACE_DATABASE: Final = Action(
     "ends the warning",
     look_alike="a commit changes the file while it is checked",
 )
-EXIT: Final = Action(
+EXIT: Final = Rule(
     purpose=Purpose.DATA,
     scope=Scope.NODE,
     step="Its daemon exits",
     evidence="it [cannot freeze its databases](../internals/membership.md#service) when it is suspended, "
-    "cannot start, has a defect, or has hung for 30 s",
+    "cannot start, has a defect, or has hung for {watchdog_s}",
     end="[systemd restarts it](monitoring.md#automatic-restarts), as often as needed",
     look_alike="its host is busy, or it cannot write its log",
+    limits={"watchdog_s": 30},
 )
 
 # -- at no cost to a client that works -------------------------------------------------------------
 
-UNHEALTHY_FOR_CHECK: Final = Action(
+UNHEALTHY_FOR_CHECK: Final = Rule(
     purpose=Purpose.REPAIR,
     scope=Scope.NODE,
     step="It is unhealthy, and gets no further address",
@@ -294,7 +311,7 @@ UNHEALTHY_FOR_CHECK: Final = Action(
     end="the check passes",
     look_alike="a check times out during a tolerated pause",
 )
-UNHEALTHY_FOR_SHARE: Final = Action(
+UNHEALTHY_FOR_SHARE: Final = Rule(
     purpose=Purpose.REPAIR,
     scope=Scope.NODE,
     step="It is unhealthy, and gets no further address",
@@ -304,55 +321,62 @@ UNHEALTHY_FOR_SHARE: Final = Action(
     end="no healthy node serves more",
     look_alike="a file system is unmounted, or mounted, on one node after the other",
 )
-UNHEALTHY_FOR_PART: Final = Action(
+UNHEALTHY_FOR_PART: Final = Rule(
     purpose=Purpose.REPAIR,
     scope=Scope.NODE,
     step="It is unhealthy, and gets no further address",
     evidence="[it alone](failover.md#parts-of-a-node) has a check that hangs or "
-    "cannot run, a mount that hangs, a failed disk, or a dead public port. An I/O error needs only 3 s",
+    "cannot run, a mount that hangs, a failed disk, or a dead public port. An I/O error needs only "
+    "{io_error_s}",
     delay_s=REPORT_S,
     adds_tolerance=True,
     end="that part works again",
     look_alike="a switch isolates its ports from each other, while clients work",
+    limits={"io_error_s": 3},
 )
-REFUSE_ADDRESS: Final = Action(
+REFUSE_ADDRESS: Final = Rule(
     purpose=Purpose.REPAIR,
     scope=Scope.ADDRESS,
     step="A node leaves it to the others",
     evidence="its kernel [refuses the address](../internals/addresses.md#addresses-that-a-host-refuses), or "
-    "its check has twice [failed because of it](../internals/addresses.md#addresses-that-make-a-node-fail)",
-    end="a probe passes, or the link changes. After failed checks: 2 minutes are over, an hour at most after "
-    "relapses, or its holder is lost",
+    "its check has [failed because of it](../internals/addresses.md#addresses-that-make-a-node-fail) "
+    "{relapses} times",
+    end="a probe passes, or the link changes. After failed checks: {refusal_s} are over, {refusal_max_s} at "
+    "most after relapses, or its holder is lost",
     look_alike="a restart of the network removes the interface for a moment",
+    limits={"relapses": 2, "refusal_s": 120, "refusal_max_s": 3600},
 )
-RESTORE_NETWORK: Final = Action(
+RESTORE_NETWORK: Final = Rule(
     purpose=Purpose.REPAIR,
     scope=Scope.ADDRESS,
     step="Addresses, routes and firewall rules are put back, and addresses are announced again",
-    evidence="another program has removed them. After a takeover, announcements repeat every 10 s, later "
-    "every minute",
+    evidence="another program has removed them. After a takeover, announcements repeat every "
+    "{interval_s}, later every {later_interval_s}",
     end="at once. Announcements end when the address leaves or goes silent",
     look_alike="a suspended node has lost its addresses, and must not take them back",
+    limits={"interval_s": 10, "later_interval_s": 60},
 )
-SECOND_PATH: Final = Action(
+SECOND_PATH: Final = Rule(
     purpose=Purpose.REPAIR,
     scope=Scope.NODE,
     step="Its links use the [second path](../how-to/nodes.md#a-second-path-between-the-nodes). If a network "
     "manager has removed its private address, it keeps that on the loopback interface meanwhile",
-    evidence="three of the last 40 probes have failed on the private network alone",
-    end="40 succeed in a row, or the second path fails",
+    evidence="{failures} of the last {probes} probes have failed on the private network alone",
+    end="{probes} succeed in a row, or the second path fails",
     look_alike="the other host is paused, so that both paths are silent",
+    limits={"failures": 3, "probes": 40},
 )
-RESTART_SERVER: Final = Action(
+RESTART_SERVER: Final = Rule(
     purpose=Purpose.REPAIR,
     scope=Scope.SERVER,
-    step="It is [restarted](services.md#a-service-that-crashes), or left stopped after three restarts in 10 "
-    "minutes",
+    step="It is [restarted](services.md#a-service-that-crashes), or left stopped after {restarts} restarts "
+    "in {window_s}",
     evidence="it has crashed",
-    end="the first of these restarts is 10 minutes old",
+    end="the first of these restarts is {window_s} old",
     look_alike="it was stopped on purpose",
+    limits={"restarts": 3, "window_s": 600},
 )
-ROLL_BACK: Final = Action(
+ROLL_BACK: Final = Rule(
     purpose=Purpose.REPAIR,
     scope=Scope.SHARE,
     step="A change of the [desired state](../how-to/desired-state.md#what-happens-to-a-change) is rolled "
@@ -361,7 +385,7 @@ ROLL_BACK: Final = Action(
     end="all nodes have its last good value again",
     look_alike="a node is away",
 )
-USE_LOOPBACK: Final = Action(
+USE_LOOPBACK: Final = Rule(
     purpose=Purpose.REPAIR,
     scope=Scope.NODE,
     step="A [single server](../start/one-server.md) gets the address 127.0.0.1 in cluster.yaml",
