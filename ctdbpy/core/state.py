@@ -31,6 +31,7 @@ from ctdbpy.wire.constants import (
     BROADCAST_ALL,
     BROADCAST_CONNECTED,
     INVALID_GENERATION,
+    NFS_DEFAULT_PORT,
     UNKNOWN_PNN,
     Capability,
     DbFlag,
@@ -381,6 +382,8 @@ class State:
         self.is_cluster_paused = False
         #: An event script for NFS has run.
         self.has_nfs = False
+        #: As the NFS hand-over has told it. A server with a callout of the site's own has no hand-over.
+        self.nfs_port = NFS_DEFAULT_PORT
         self.history = NodeHistory(config.pnn, config.first_event)
         self._listeners: dict[int, Callable[[int, bytes], None]] = {}
 

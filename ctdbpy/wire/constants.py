@@ -228,3 +228,6 @@ class Event(IntEnum):
 
 #: Name suffix of the persistent databases in which smbd backs up the records of persistent handles.
 HANDLE_BACKUP_SUFFIX: Final = "_persistent.tdb"
+
+#: The TCP port of an NFS server whose configuration names no other.
+NFS_DEFAULT_PORT: Final = 2049

@@ -93,6 +93,8 @@ SRVID_SAMBA_RANGE: Final = 0xFE << 56
 
 #: From a daemon to its own node's NFS hand-over: an address, whose NFS requests it drops from now on.
 SRVID_NFS_REQUESTS_HELD: Final = SRVID_NFSD_RANGE | 5
+#: From the NFS hand-over to its own node's daemon: the TCP port of the NFS server, as u32.
+SRVID_NFS_PORT: Final = SRVID_NFSD_RANGE | 6
 
 SRVID_SAMBA_NOTIFY: Final = 0xFE00000000000000
 SRVID_SAMBA_NOTIFY_PROXY: Final = 0xFE00000000000001

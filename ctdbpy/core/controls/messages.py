@@ -110,6 +110,11 @@ def _remote_lost(components: Components, pnn: int) -> None:
     components.remote_nodes.on_lost(pnn, "its link to another member broke")
 
 
+def _nfs_port(components: Components, port: int) -> None:
+    if 0 < port < 1 << 16:
+        components.state.nfs_port = port
+
+
 def _send_reply(components: Components, message: DisableMessage, result: int) -> None:
     if message.srvid:
         components.state.send_message(message.pnn, message.srvid, I32.pack(result))
@@ -127,4 +132,5 @@ _HANDLERS: Final[dict[int, tuple[Codec[Any] | None, Callable[[Components, Any], 
     srvids.SRVID_RELOAD_NODES: (None, _reload_nodes),
     srvids.SRVID_REBALANCE_NODE: (U32, _rebalance),
     srvids.SRVID_REMOTE_LOST: (U32, _remote_lost),
+    srvids.SRVID_NFS_PORT: (U32, _nfs_port),
 }

@@ -54,7 +54,6 @@ BACKOFF_MAX_S: Final = 300.0
 _DOUBLINGS_MAX: Final = 10
 #: Maximum number of addresses that one log line names.
 LOGGED_MAX: Final = 20
-_NFS_PORT: Final = 2049
 
 #: Flags of a node that may serve no address. An int for speed: it is tested after every input.
 _BLOCKING_FLAGS: Final = int(NodeFlag.INACTIVE | NodeFlag.DISABLED)
@@ -352,7 +351,7 @@ class LocalAddresses:
         # NFS comes first, so that SMB clients do not have to wait for it.
         if self._state.has_nfs:
             self._notify_clients(SRVID_NFS_REQUESTS_HELD, entry)
-            await self.operations.hold_requests(entry, (_NFS_PORT,))
+            await self.operations.hold_requests(entry, (self._state.nfs_port,))
             if entry.request_serial != request_serial:
                 return SUPERSEDED
         if keeper is None:

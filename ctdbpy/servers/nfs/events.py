@@ -4,7 +4,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Final
 
 from ctdbpy.conditions import codes
 from ctdbpy.config.services.nfs_checks import NfsCheck
@@ -21,9 +20,8 @@ from ctdbpy.servers.nfs.servers.base import NfsServer, ServerProfile
 from ctdbpy.servers.nfs.servers.ganesha import Ganesha
 from ctdbpy.servers.nfs.servers.selection import configured_server, custom_callout
 from ctdbpy.servers.storage import mount_guard, shares
+from ctdbpy.wire.constants import NFS_DEFAULT_PORT
 from ctdbpy.wire.script_reports import format_advice
-
-_PORT: Final = 2049
 
 
 def run(node: Node, event: Event) -> None:
@@ -189,8 +187,10 @@ def _check_handover(node: Node) -> None:
     from ctdbpy.runtime import connections
 
     try:
-        problems = handover_client.ask(node, handover_client.CHECK).get("problems", [])
-        connections.update_tickles(node, _PORT)
+        answer = handover_client.ask(node, handover_client.CHECK)
+        problems = answer.get("problems", [])
+        # A hand-over that was started before an upgrade names no port.
+        connections.update_tickles(node, answer.get("port", NFS_DEFAULT_PORT))
     except ServiceError as error:
         problems = [str(error)]
     for problem in problems:

@@ -8,7 +8,9 @@ import gc
 import pytest
 
 from ctdbpy.servers.nfs.handover.daemon_link import DaemonLink
+from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.controls import Control
+from ctdbpy.wire.srvids import SRVID_NFS_PORT
 from tests.unit.daemon.conftest import wait_until
 
 
@@ -29,5 +31,16 @@ def test_the_agent_knows_whether_its_node_is_in_recovery(daemon):
         wait_until(is_recovering, "the stopped node is in recovery")
         connection.ask(Control.CONTINUE_NODE)
         wait_until(lambda: not is_recovering(), "the recovery is done")
+    link = None
+    gc.collect()
+
+
+@pytest.mark.filterwarnings("ignore::ResourceWarning")
+def test_the_daemon_is_told_the_port_of_the_server(daemon):
+    link = DaemonLink(daemon.socket, lambda _input: None, on_change=lambda: None)
+    with daemon.connect() as connection:
+        connection.listen(SRVID_NFS_PORT)
+        link.send_nfs_port(20490)
+        assert U32.unpack(connection.message_to(SRVID_NFS_PORT, timeout_s=5).data) == 20490
     link = None
     gc.collect()

@@ -22,11 +22,13 @@ from ctdbpy.servers.nfs.handover.core import inputs
 from ctdbpy.servers.nfs.handover.core.model import Health, Report
 from ctdbpy.servers.nfs.locking import nlm_forwarding
 from ctdbpy.wire import addresses
+from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.constants import BROADCAST_CONNECTED, NodeFlag
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.packets import ReqMessage
 from ctdbpy.wire.profiles import Profiles
 from ctdbpy.wire.srvids import (
+    SRVID_NFS_PORT,
     SRVID_NFS_REQUESTS_HELD,
     SRVID_NFSD_RANGE,
     SRVID_RECONFIGURE,
@@ -114,6 +116,10 @@ class DaemonLink:
     def send_connection(self, connection: addresses.Connection) -> None:
         """Tell all daemons of a connection to a public address, so that its next node sends a tickle."""
         self._outbox.submit(self._sender.tell, Control.TCP_ADD, connection, destnode=BROADCAST_CONNECTED)
+
+    def send_nfs_port(self, port: int) -> None:
+        """Tell this node's daemon at which port it has to hold requests before an address leaves."""
+        self._outbox.submit(self._sender.message, self.pnn, SRVID_NFS_PORT, U32.pack(port))
 
     def _broadcast(self, srvid: int, value: object) -> None:
         data = json.dumps(value, default=sorted).encode()

@@ -37,6 +37,7 @@ from ctdbpy.servers.nfs.servers.counters import ReclaimCounts, StateCounts
 from ctdbpy.servers.nfs.servers.ganesha import Ganesha
 from ctdbpy.servers.nfs.servers.selection import configured_server
 from ctdbpy.wire.addresses import Connection
+from ctdbpy.wire.constants import NFS_DEFAULT_PORT
 
 _log = logging.getLogger(__name__)
 
@@ -76,7 +77,7 @@ class LocalServer:
         self._reset: defaultdict[str, set[tuple[str, int]]] = defaultdict(set)
         self._resend_s = 0.0
         self.server = configured_server(node)
-        self.nfs_port, self.lock_port, self.traits = 2049, self.server.lock_port, Traits()
+        self.nfs_port, self.lock_port, self.traits = NFS_DEFAULT_PORT, self.server.lock_port, Traits()
         self._address = LOCALHOST
         #: Why the configuration cannot be read, or "".
         self.problem = ""
@@ -148,6 +149,7 @@ class LocalServer:
                 server.lock_port,
                 profile.address or LOCALHOST,
             )
+            self._link.send_nfs_port(self.nfs_port)
             if is_new and not self.traits.is_forwarding:  # Only forwarding needs a fixed port.
                 with suppress(CtdbpyError):
                     port = oncrpc.port_of(self._address, _LOCK_MANAGER, "tcp", timeout_s=_PING_TIMEOUT_S)

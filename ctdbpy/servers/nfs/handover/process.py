@@ -346,7 +346,7 @@ class HandoverProcess:
             local, errors = self._local, self._machine.state.errors
             problems = [self._read_error, errors.get("database"), errors.get("clients"), local.problem]
             problems += [local.clients.problem, self._sentinels.problem, self._shared_client()]
-            return {"problems": list(filter(None, problems))}
+            return {"problems": list(filter(None, problems)), "port": local.nfs_port}
         if action == "take":
             self._spawn(partial(self._firewall.reset_lock_clients, address))
         self._link.poll()  # The event may be about a node that was lost a moment ago.

@@ -26,6 +26,7 @@ from ctdbpy.servers.nfs.servers import memory_lists
 from ctdbpy.servers.nfs.servers.counters import ReclaimCounts, StateCounts
 from ctdbpy.servers.storage import expected_mounts, mount_guard
 from ctdbpy.waiting import attempts
+from ctdbpy.wire.constants import NFS_DEFAULT_PORT
 
 if TYPE_CHECKING:
     from ctdbpy.servers.nfs.sentinel_locks import Sentinel
@@ -63,7 +64,7 @@ class ServerProfile:
     has_lock_manager: bool = True
     serves_udp: bool = True
     address: str = ""
-    port: int = 2049
+    port: int = NFS_DEFAULT_PORT
     remote_exports: tuple[str, ...] = ()
 
 

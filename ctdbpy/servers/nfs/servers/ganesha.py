@@ -47,6 +47,7 @@ from ctdbpy.servers.nfs.servers.ganesha_dbus import CallRefused, GaneshaBus
 from ctdbpy.servers.nfs.servers.ganesha_loader import ExportLoader
 from ctdbpy.servers.nfs.servers.ganesha_syntax import FALSE_WORDS
 from ctdbpy.waiting import attempts
+from ctdbpy.wire.constants import NFS_DEFAULT_PORT
 from ctdbpy.wire.xdr import opaque, uint
 
 if TYPE_CHECKING:
@@ -465,7 +466,7 @@ class Ganesha(NfsServer):
             not configuration.is_off("Enable_NLM"),
             self.serves_udp,
             "" if address in ("0.0.0.0", "::") else address,
-            int(configuration.value("NFS_Port", "2049")),
+            int(configuration.value("NFS_Port", str(NFS_DEFAULT_PORT))),
             tuple(configuration.remote_pseudo_paths()),
         )
 

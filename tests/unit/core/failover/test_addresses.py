@@ -30,6 +30,7 @@ from ctdbpy.core.inputs import (
     HostAddress,
     InterfacesChanged,
     LinkState,
+    MessageArrived,
     PublicAddressEntry,
     ShutdownRequested,
 )
@@ -38,7 +39,7 @@ from ctdbpy.core.state import NOBODY
 from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.constants import ControlFlag, NodeFlag, RecoveryMode, RunState
 from ctdbpy.wire.controls import Control
-from ctdbpy.wire.srvids import SRVID_RELEASE_IP, SRVID_TAKE_IP, SRVID_TAKEOVER_RUN
+from ctdbpy.wire.srvids import SRVID_NFS_PORT, SRVID_RELEASE_IP, SRVID_TAKE_IP, SRVID_TAKEOVER_RUN
 from ctdbpy.wire.structures import (
     AddrInfo,
     Connection,
@@ -198,6 +199,17 @@ def test_an_nfs_server_answers_its_requests_before_scripts_reset_the_connections
     assert order(harness.effects) == steps
     (hold,) = of_kind(harness.effects, HoldRequests)
     assert (hold.address, hold.ports) == (ONE, (2049,))
+
+
+@pytest.mark.parametrize(("told", "held"), [(20490, 20490), (0, 2049), (1 << 16, 2049)])
+def test_requests_are_held_at_the_port_that_the_hand_over_has_told(told: int, held: int) -> None:
+    harness = alone()
+    harness.verdicts["monitor"] = (0, "", False, True)
+    harness.advance(20)
+    take(harness)
+    harness.give(MessageArrived(0, SRVID_NFS_PORT, U32.pack(told)))
+    assert release(harness).status == 0
+    assert [each.ports for each in of_kind(harness.effects, HoldRequests)] == [(held,)]
 
 
 def test_a_monitor_event_that_fails_during_a_release_counts_only_if_it_fails_afterwards() -> None:
