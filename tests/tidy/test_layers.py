@@ -233,10 +233,14 @@ def test_only_spawn_creates_tasks() -> None:
 
 
 def test_only_programs_print() -> None:
+    entry_points = "".join(tree.text(path) for path in tree.modules("ctdbpy") if path.parts[1] == "services")
+
     def is_program(path: Path) -> bool:
+        module = ".".join(path.with_suffix("").parts)
         return (
             path.parts[1] in {"cli", "lab"}
             or path.name == "__main__.py"
+            or f"from {module} import main" in entry_points
             or '\nif __name__ == "__main__":' in tree.text(path)
         )
 

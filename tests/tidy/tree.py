@@ -66,4 +66,4 @@ def syntax(path: Path) -> ast.Module:
 def subject_sources() -> list[Path]:
     """The modules of all packages that event scripts run."""
     packages = ("runtime", "servers", "nas", "system", "alerts", "backup", "maintenance")
-    return [ROOT / path for package in packages for path in modules(f"ctdbpy/{package}")]
+    return [ROOT / path for path in modules("ctdbpy") if path.parts[1] in packages]

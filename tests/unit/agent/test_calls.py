@@ -19,4 +19,4 @@ def test_a_program_whose_stderr_has_no_reader_fails_without_an_error_of_the_agen
     os.close(reader)
     with io.TextIOWrapper(io.FileIO(writer, "w"), write_through=True) as stderr:
         monkeypatch.setattr(sys, "stderr", stderr)
-        assert calls._run(calls.Program((), __name__, calls.Mode.DETACHED, "complain")) == 1
+        assert calls._run(calls.Program((), lambda: complain, calls.Mode.DETACHED)) == 1

@@ -43,7 +43,7 @@ class Site:
         nodes = [SimpleNamespace(pnn=pnn, flags=0) for pnn in (0, 1)]
         patch.setattr(time, "time", lambda: self.now_s)
         patch.setattr(nightly, "_SERIES", self)
-        patch.setattr(nightly, "Connection", lambda _socket: self._connection)
+        patch.setattr(Node, "connect", lambda _node: self._connection)
         patch.setattr(nightly.Cluster, "nodes", lambda _self: nodes)
         patch.setattr(cluster_backup, "require_active", lambda *_args: None)
         patch.setattr(cluster_backup, "_nodes", lambda _connection: nodes)

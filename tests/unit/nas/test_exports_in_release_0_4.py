@@ -22,8 +22,8 @@ pytestmark = [pytest.mark.release, pytest.mark.timeout(900)]
 
 IN_THE_OLD_RELEASE = """
 import dataclasses, json, os, sys
-from ctdbpy.nas import entries, exports, store
-from ctdbpy.servers.nfs import export_table
+from ctdbpy.services.nas import entries, exports, store
+from ctdbpy.services.nfs import export_table
 
 assert store.__file__.startswith(os.getcwd())
 records = json.load(sys.stdin)

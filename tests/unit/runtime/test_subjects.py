@@ -79,7 +79,7 @@ def test_scripts_run_only_declared_services_and_00_ctdb_passes_on_all_node_event
 
 
 def test_the_declarations_load_no_code_of_a_subject():
-    program = "import sys; from ctdbpy.runtime import subjects; list(subjects.declared(object)); print(*sys.modules)"
+    program = "import sys, ctdbpy.runtime.subjects as s; list(s.declared(object)); print(*sys.modules)"
     loaded = subprocess.check_output([sys.executable, "-c", program], text=True, timeout=LIMIT_S).split()
     packages = {name.removesuffix(".subject") for name in loaded if name.endswith(".subject")}
     packages.remove("ctdbpy.runtime")

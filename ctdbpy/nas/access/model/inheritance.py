@@ -63,9 +63,8 @@ def inherit(
         uid = file.uid
     owned = replace(file, uid=actor.uid if uid is None else uid, gid=actor.gid if gid is None else gid)
     if actor.uid not in (0, file.uid):
-        # The creator has given the file away. With `dos filemode`, any writer may still set its ACL.
-        may_set_acl = settings.ignores_system_acls or (settings.has_dos_filemode and _is_writer(file, who))
-        if owned != file or not may_set_acl:
+        # The creator has given the file away.
+        if owned != file or not _may_set_foreign_acl(file, who, settings):
             return file
         actor = replace(who, uid=0)
     if not aces:
@@ -79,6 +78,11 @@ def inherit(
     if not settings.has_acl_xattr:
         return owned
     return replace(owned, windows=WindowsAcl.of_entries(owner_sid, group_sid, aces, owned.digest).pack())
+
+
+def _may_set_foreign_acl(file: Permissions, who: Credentials, settings: FileSettings) -> bool:
+    """With `dos filemode`, any writer may set the ACL of another user's file."""
+    return settings.ignores_system_acls or (settings.has_dos_filemode and _is_writer(file, who))
 
 
 def _is_writer(file: Permissions, who: Credentials) -> bool:

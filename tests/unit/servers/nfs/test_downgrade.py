@@ -6,9 +6,9 @@ from __future__ import annotations
 import pytest
 
 from ctdbpy.runtime.node import Node
-from ctdbpy.servers.nfs import downgrade
 from ctdbpy.servers.nfs.servers import hand_made
 from ctdbpy.servers.nfs.servers.ganesha import Ganesha
+from ctdbpy.services.nfs import downgrade
 
 MANAGED = {"path": "/m", "export_id": 1000, "clients": ["*"], "read_only": False, "root_squash": True}
 DEFAULTS = [

@@ -15,7 +15,8 @@ from ctdbpy.config.services.nfs_checks import NfsCheck
 from ctdbpy.errors import ServiceError
 from ctdbpy.net.rpc import oncrpc
 from ctdbpy.net.rpc.oncrpc import RpcService
-from ctdbpy.runtime import commands, configured
+from ctdbpy.runtime import commands
+from ctdbpy.runtime.event import Event
 from ctdbpy.runtime.node import Node
 from ctdbpy.servers.facts.locations import Share
 from ctdbpy.servers.nfs import events, handover_client, rpc_checks
@@ -58,7 +59,7 @@ class Nfs(Stand):
         """Make it serve NFSv4, too."""
         self.configure(f'NFSv4 {{ RecoveryRoot = "{self.records}"; Grace_Period = 10; {parameters} }}')
 
-    def node(self, *arguments: str, **options: str) -> Ended:
+    def event(self, *arguments: str, **options: str) -> Ended:
         return self.run(
             "60.nfs",
             *arguments,
@@ -357,13 +358,12 @@ def test_a_ganesha_that_is_not_on_the_bus_fails_monitor(nfs: Nfs, bus) -> None:
 
 
 def test_an_address_leaves_even_if_the_hand_over_does_not_answer(nfs, monkeypatch):
-    node = Node(nfs.base, nfs.state, {})
-    monkeypatch.setattr(configured, "daemon_socket", lambda _node: nfs.config)
+    node = Node(nfs.base, nfs.state, {"CTDB_SOCKET": str(nfs.config)})
     monkeypatch.setattr(commands, "spawn_event", lambda *_: None)
     monkeypatch.setattr(handover_client, "_TIMEOUT_S", 0.01)
     monkeypatch.setattr(handover_client, "directory", lambda _socket: Path("home"))
     monkeypatch.chdir(nfs.directory)
-    events.run(node)
+    events.run(node, Event("releaseip", ("eth9", ADDRESS, "24")))
     (warning,) = node.warnings
     assert warning.endswith("for 'release': its process does not start; NFS clients may lose their locks")
 

@@ -34,6 +34,6 @@ def test_the_keytab_follows_each_new_password_until_the_daemon_exits(tmp_path, m
     server = KernelServer(Node(tmp_path, tmp_path, options))
     kerberos.configure(server, [EXPORT])
     with socket.create_server(options["CTDB_SOCKET"], family=socket.AF_UNIX) as daemon:
-        kerberos.watch(server.event)
+        kerberos.watch(server.node)
     assert b"second key" in server.keytab.read_bytes()
     assert registered == ["nfs"]

@@ -74,14 +74,14 @@ def test_an_edit_of_any_file_is_noticed(samba, file):
 
 def test_an_edit_that_is_undone_between_two_checks_changes_the_version(samba):
     """Otherwise a node would go on publishing a section that it has read meanwhile."""
-    version, checksum = configuration_cache.version(samba.event), configuration_cache.checksum(samba.event)
+    version, checksum = configuration_cache.version(samba.node), configuration_cache.checksum(samba.node)
     content = samba.outer.read_text()
     samba.outer.write_text(content + SHARE)
     samba.outer.write_text(content)
     assert samba.is_job_due()
     assert [samba.refresh(), samba.refresh()] == [1, 0]
-    assert configuration_cache.checksum(samba.event) == checksum
-    assert configuration_cache.version(samba.event) != version
+    assert configuration_cache.checksum(samba.node) == checksum
+    assert configuration_cache.version(samba.node) != version
 
 
 def test_a_change_of_the_registry_is_noticed(samba):
@@ -101,17 +101,17 @@ def test_a_check_waits_for_testparm_only_if_the_daemon_is_gone(samba, monkeypatc
     monkeypatch.setattr(jobs, "follow", Mock())
     samba.inner.write_text(SHARE)
     with socket.create_server(samba.socket, family=socket.AF_UNIX):
-        configuration_cache.follow(samba.event)
+        configuration_cache.follow(samba.node)
     assert jobs.follow.called and not samba.has_share()
-    configuration_cache.follow(samba.event)
+    configuration_cache.follow(samba.node)
     assert samba.has_share()
 
 
 def test_a_full_disk_leaves_the_older_copy_whole(samba):
-    before = configuration_cache.text(samba.event)
+    before = configuration_cache.text(samba.node)
     samba.inner.write_text(SHARE)
-    (samba.event.state / f"samba/smb.{os.getpid()}").symlink_to("/dev/full")
-    (condition,) = configuration_cache.refresh(samba.event).conditions
+    (samba.node.state / f"samba/smb.{os.getpid()}").symlink_to("/dev/full")
+    (condition,) = configuration_cache.refresh(samba.node).conditions
     assert condition.code == codes.SAMBA_CONFIGURATION_STALE
-    assert configuration_cache.text(samba.event) == before
+    assert configuration_cache.text(samba.node) == before
     assert samba.refresh() == 1 and samba.has_share()

@@ -109,12 +109,13 @@ def test_a_read_only_share_is_an_error_only_if_it_was_writable(tmp_path: Path) -
 
 def test_the_watcher_follows_an_option_that_is_set_after_its_start(tmp_path: Path) -> None:
     sharing, watcher = sharing_of(tmp_path), make_node(tmp_path, mount_guard.WATCH_EVENT)
+    watched = replace(sharing, has_old_options=True)
     shares.check(make_node(tmp_path, SKIP="yes"), sharing)
     expected_mounts.REMEMBERED.of("samba").write(watcher, {str(tmp_path): False})
-    mount_guard.enforce_mounts(watcher, sharing)
+    mount_guard.enforce_mounts(watcher, watched)
     assert not sharing.gate.closed
     shares.check(make_node(tmp_path), sharing)
-    mount_guard.enforce_mounts(watcher, sharing)
+    mount_guard.enforce_mounts(watcher, watched)
     assert sharing.gate.closed
 
 

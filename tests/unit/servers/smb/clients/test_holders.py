@@ -13,6 +13,7 @@ import pytest
 from ctdbpy.core.failover.failback import HOLD_TIMEOUT_S
 from ctdbpy.errors import ServiceError
 from ctdbpy.runtime import commands
+from ctdbpy.runtime.node import Node
 from ctdbpy.servers.smb.clients import actions, descriptors
 from ctdbpy.servers.smb.clients.holders import held_by
 from ctdbpy.servers.smb.clients.smbstatus import SmbOpen
@@ -68,8 +69,8 @@ def test_the_check_before_a_failback_ends_smbstatus_when_its_answer_is_of_no_use
         raise ServiceError("timed out")
 
     monkeypatch.setattr(commands, "run", hang)
-    monkeypatch.setattr(actions, "_connect", lambda _event: nullcontext(SimpleNamespace(pnn=0)))
-    monkeypatch.setattr(actions.configuration_cache, "load", lambda _event: None)
+    monkeypatch.setattr(Node, "connect", lambda _node, **_: nullcontext(SimpleNamespace(pnn=0)))
+    monkeypatch.setattr(actions.configuration_cache, "load", lambda _node: None)
     with pytest.raises(ServiceError):
-        actions.list_holding_processes(None)
+        actions.list_holding_processes(Node.from_environment({}))
     assert max(timeouts_s) <= HOLD_TIMEOUT_S
