@@ -1,59 +1,60 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The standing risks of all nodes, and those that are muted, as files beside this node's socket.
+"""Reports standing risks to this node's daemon, and reads those of all nodes from it.
 
-So the status shows them without a database, privileges or another node. `diagnosis.risks` writes them.
+The functions raise ClientError. Between an upgrade of the package and the restart, the daemon may be of 0.5
+or 0.4, and keep no risks. They then use the files of those releases.
 """
 
 from __future__ import annotations
 
-import json
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from contextlib import suppress
-from pathlib import Path
-from typing import Any, TypedDict
 
+from ctdbpy.client import mutes
 from ctdbpy.client.connection import Connection
+from ctdbpy.client.quorum import profiles_of
 from ctdbpy.conditions import encoding
 from ctdbpy.conditions.condition import Condition
 from ctdbpy.errors import ProtocolError
-from ctdbpy.host.files.atomic import replace_file
+from ctdbpy.wire.constants import UNKNOWN_PNN
+from ctdbpy.wire.controls import Control
+from ctdbpy.wire.extensions import NodeRisks, ReasonReport
+from ctdbpy.wire.profiles import RISK_REPORTS, Profile
+from ctdbpy.wire.srvids import SRVID_RISKS
 
 
-class Mute(TypedDict):
-    """An administrator has accepted the risk with this code and subject."""
+def report_risks(connection: Connection, pnn: int, risks: Iterable[Condition]) -> None:
+    """Replace a node's risks. The daemon tells the other nodes those of its own node."""
+    if connection.pnn not in nodes_with_reports(profiles_of(connection)):
+        mutes.store_list(connection, f"node.{pnn:d}", list(map(encoding.encode, risks)))
+        return
+    connection.message(connection.pnn, SRVID_RISKS, NodeRisks.of(pnn, risks).pack())
+    # The daemon has sent them on when it answers this.
+    connection.control(Control.PING)
 
-    code: str
-    subject: str
-    reason: str
+
+def read_risks(connection: Connection) -> dict[int, list[Condition]]:
+    """By pnn, the risks of the nodes that have any."""
+    report = connection.try_ask(Control.GET_REASONS, UNKNOWN_PNN) or ReasonReport()
+    return risks_in(connection, report, profiles_of(connection))
 
 
-class RiskFiles:
-    """A file that is missing or damaged counts as empty. Writing raises OSError."""
+def risks_in(
+    connection: Connection, report: ReasonReport, profiles: Mapping[int, Profile]
+) -> dict[int, list[Condition]]:
+    """As `read_risks`, for a caller that has asked the daemon already."""
+    if connection.pnn not in nodes_with_reports(profiles):
+        return {pnn: found for pnn in profiles if (found := _read_older_file(connection, pnn))}
+    # A node that has gone back to ctdbd has no profile, and no longer updates its risks.
+    return {each.pnn: each.conditions() for each in report.risks if each.pnn in profiles}
 
-    def __init__(self, connection: Connection) -> None:
-        self._directory = Path(connection.path).with_name("risks")
 
-    def risks(self, pnn: int) -> list[Condition]:
-        with suppress(ProtocolError):
-            return list(map(encoding.decode, self._read(f"node.{pnn:d}")))
-        return []
+def nodes_with_reports(profiles: Mapping[int, Profile]) -> set[int]:
+    """The nodes whose daemons keep risks, and send them to each other."""
+    return {pnn for pnn, each in profiles.items() if RISK_REPORTS in each.features}
 
-    def mutes(self) -> list[Mute]:
-        return self._read("mutes")
 
-    def store_risks(self, pnn: int, risks: Iterable[Condition]) -> None:
-        self._write(f"node.{pnn:d}", list(map(encoding.encode, risks)))
-
-    def store_mutes(self, mutes: list[Mute]) -> None:
-        self._write("mutes", mutes)
-
-    def _read(self, name: str) -> list[Any]:
-        with suppress(OSError, ValueError):
-            return list(json.loads((self._directory / name).read_bytes()))
-        return []
-
-    def _write(self, name: str, items: list[Any]) -> None:
-        if items != self._read(name):
-            self._directory.mkdir(exist_ok=True)
-            self._directory.chmod(0o755)
-            replace_file(self._directory / name, json.dumps(items).encode(), 0o644)
+def _read_older_file(connection: Connection, pnn: int) -> list[Condition]:
+    with suppress(ProtocolError):
+        return list(map(encoding.decode, mutes.read_list(connection, f"node.{pnn:d}")))
+    return []

@@ -1,8 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Runs `config check` for this node, and tells all nodes the findings that are standing risks.
-
-`diagnosis.risks` declares this job.
-"""
+"""Runs `config check` for this node, and reports the findings that are standing risks to its daemon."""
 
 from __future__ import annotations
 
@@ -15,7 +12,8 @@ from typing import Final
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.nodes import Cluster, connected
 from ctdbpy.client.presence import Unreadable
-from ctdbpy.client.risks import RiskFiles
+from ctdbpy.client.quorum import profiles_of
+from ctdbpy.client.risks import nodes_with_reports, read_risks, report_risks
 from ctdbpy.conditions import codes, encoding
 from ctdbpy.conditions.condition import Condition
 from ctdbpy.config.paths import Paths
@@ -57,14 +55,13 @@ def select_risks(found: Collection[Condition], earlier: Collection[Condition]) -
 
 
 def survey(node: Node) -> Outcome:
-    """Find this node's risks, and tell the other nodes."""
+    """Find this node's risks, and report them."""
     os.nice(_NICE)
     with risks.connect(node) as connection:
-        files = RiskFiles(connection)
-        found = select_risks(_find(node, connection), files.risks(connection.pnn))
+        found = select_risks(_find(node, connection), read_risks(connection).get(connection.pnn, ()))
         lasting = _without_new_differences(node, found)
-        files.store_risks(connection.pnn, lasting)
-        is_told = _tell_others(connection, lasting)
+        report_risks(connection, connection.pnn, lasting)
+        is_told = _exchange_with_older_nodes(connection, lasting)
     may_pass = any(each.code in (*_BETWEEN_NODES, codes.RISKS_NOT_CHECKED) for each in found)
     return Outcome(needs_retry=may_pass or not is_told)
 
@@ -120,14 +117,28 @@ def _served_directories(node: Node) -> set[str]:
     return directories
 
 
-def _tell_others(connection: Connection, found: list[Condition]) -> bool:
-    """Returns whether all nodes have them."""
-    files, nodes = RiskFiles(connection), Cluster(connection).nodes()
-    before = {pnn: files.risks(pnn) for pnn in connected(nodes) if pnn != connection.pnn}
-    replies, errors = run_on_nodes(
-        connection, before, EXCHANGE_RISKS, pnn=connection.pnn, risks=list(map(encoding.encode, found))
+def _exchange_with_older_nodes(connection: Connection, found: list[Condition]) -> bool:
+    """Exchange risks by a node action where a daemon of 0.5 or 0.4 is at either end.
+
+    Returns whether all such nodes have them.
+    """
+    nodes = Cluster(connection).nodes()
+    others = {each.pnn for each in nodes if not each.flags & NodeFlag.DELETED} - {connection.pnn}
+    with_reports = nodes_with_reports(profiles_of(connection))
+    if connection.pnn in with_reports:
+        others -= with_reports
+    if not others:
+        return True
+    before = read_risks(connection)
+    replies, _errors = run_on_nodes(
+        connection,
+        sorted(others.intersection(connected(nodes))),
+        EXCHANGE_RISKS,
+        pnn=connection.pnn,
+        risks=list(map(encoding.encode, found)),
     )
+    after = read_risks(connection)
     for pnn, theirs in replies.items():
-        if files.risks(pnn) == before[pnn]:  # Otherwise that node has sent newer ones meanwhile.
-            files.store_risks(pnn, map(encoding.decode, theirs))
-    return not errors and all(each.pnn in connected(nodes) or each.flags & NodeFlag.DELETED for each in nodes)
+        if after.get(pnn) == before.get(pnn):  # Otherwise that node has sent newer ones meanwhile.
+            report_risks(connection, pnn, map(encoding.decode, theirs))
+    return replies.keys() == others

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Keeps the standing risks of `client.risks` current on all nodes.
+"""Keeps this node's standing risks current, and mutes risks.
 
 A job of the agent runs `config check` for that: `diagnosis.risk_survey`.
 """
@@ -13,7 +13,8 @@ from pathlib import Path
 from typing import Final
 
 from ctdbpy.client.connection import Connection
-from ctdbpy.client.risks import Mute, RiskFiles
+from ctdbpy.client.mutes import Mute, store_mutes
+from ctdbpy.client.risks import read_risks, report_risks
 from ctdbpy.conditions import encoding
 from ctdbpy.config.paths import Paths
 from ctdbpy.config.schema import mounts
@@ -64,11 +65,10 @@ def survey(node: Node) -> None:
 
 
 def exchange(node: Node, *, pnn: int, risks: list[str]) -> list[str]:
-    """Store another node's risks, and return those of this one."""
+    """Take another node's risks, and return those of this one. Daemons before 0.6 do not send them."""
     with connect(node) as connection:
-        files = RiskFiles(connection)
-        files.store_risks(pnn, map(encoding.decode, risks))
-        return list(map(encoding.encode, files.risks(connection.pnn)))
+        report_risks(connection, pnn, map(encoding.decode, risks))
+        return list(map(encoding.encode, read_risks(connection).get(connection.pnn, ())))
 
 
 def mute(node: Node, *, code: str, subjects: list[str], reason: str) -> None:
@@ -85,7 +85,7 @@ def mute(node: Node, *, code: str, subjects: list[str], reason: str) -> None:
 def copy_mutes(node: Node) -> None:
     """Copy the mutes from the database to this node's file."""
     with connect(node) as connection:
-        RiskFiles(connection).store_mutes(_MUTES.read(connection))
+        store_mutes(connection, _MUTES.read(connection))
 
 
 def connect(node: Node) -> Connection:

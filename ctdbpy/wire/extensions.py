@@ -7,7 +7,7 @@ Source: docs/internals/protocol.md, "Own controls and messages".
 from __future__ import annotations
 
 import struct
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from enum import IntEnum
@@ -146,6 +146,42 @@ class Reasons(Structure):
         return cls(_read_conditions(reader, read_list(reader, Reason, Reason.SIZE_MIN)))
 
 
+#: A survey finds far fewer: it names at most 20 subjects for each code.
+_RISKS_BYTES_MAX: Final = 1 << 20
+
+
+@dataclass(frozen=True, slots=True)
+class NodeRisks(Structure):
+    """The standing risks of a node. lines: one condition on each, which daemons pass on without reading."""
+
+    pnn: int
+    lines: str = ""
+
+    SIZE_MIN: ClassVar[int] = 8
+
+    @classmethod
+    def of(cls, pnn: int, conditions: Iterable[Condition]) -> Self:
+        return cls(pnn, "\n".join(map(encoding.encode, conditions)))
+
+    def conditions(self) -> list[Condition]:
+        """A line that cannot be read is left out."""
+        found = []
+        for line in self.lines.splitlines():
+            with suppress(ProtocolError):
+                found.append(encoding.decode(line))
+        return found
+
+    def write(self, writer: Writer) -> None:
+        data = encode_text(self.lines, "risks")
+        if len(data) > _RISKS_BYTES_MAX:
+            raise ProtocolError(f"cannot encode 'NodeRisks': {len(data)} bytes are too many")
+        writer.u32(self.pnn, "pnn").counted(data, "risks")
+
+    @classmethod
+    def read(cls, reader: Reader) -> Self:
+        return cls(reader.u32("pnn"), _read_text(reader, "risks", _RISKS_BYTES_MAX))
+
+
 @dataclass(frozen=True, slots=True)
 class ReasonReport(Structure):
     """Why nodes are in their current state (`standing`), and what led to it (`events`, the newest last).
@@ -153,22 +189,26 @@ class ReasonReport(Structure):
     recovering_ms: for how long the reporting node has been in recovery mode; 0 if it is not, or does not say.
     silent_ms: in a report on one node that is late or has no link, the time since its last heartbeat, at
         least 1. 0 in any other report, if the time is not known, and from older releases.
+    risks: in a report on all nodes, those of each node that has any.
     """
 
     standing: Reasons = Reasons()
     events: Reasons = Reasons()
     recovering_ms: int = 0
     silent_ms: int = 0
+    risks: tuple[NodeRisks, ...] = ()
 
     def write(self, writer: Writer) -> None:
         write_list(writer, self.standing.entries)
         write_list(writer, self.events.entries)
         reasons = self.standing.entries + self.events.entries
-        if self.recovering_ms or self.silent_ms or any(each.condition for each in reasons):
+        if self.recovering_ms or self.silent_ms or self.risks or any(each.condition for each in reasons):
             _write_conditions(writer, reasons)
             writer.u64(self.recovering_ms, "recovering_ms")
-        if self.silent_ms:
+        if self.silent_ms or self.risks:
             writer.u64(self.silent_ms, "silent_ms")
+        if self.risks:
+            write_list(writer, self.risks)
 
     @classmethod
     def read(cls, reader: Reader) -> Self:
@@ -176,8 +216,9 @@ class ReasonReport(Structure):
         reasons = _read_conditions(reader, standing + read_list(reader, Reason, Reason.SIZE_MIN))
         recovering_ms = reader.u64("recovering_ms") if reader.remaining >= 8 else 0
         silent_ms = reader.u64("silent_ms") if reader.remaining >= 8 else 0
+        risks = read_list(reader, NodeRisks, NodeRisks.SIZE_MIN) if reader.remaining >= 8 else ()
         count = len(standing)
-        return cls(Reasons(reasons[:count]), Reasons(reasons[count:]), recovering_ms, silent_ms)
+        return cls(Reasons(reasons[:count]), Reasons(reasons[count:]), recovering_ms, silent_ms, risks)
 
 
 @dataclass(frozen=True, slots=True)

@@ -64,6 +64,8 @@ CONFIRMED_COPIES: Final = "confirmed-copies"
 PROCESS_ENDS: Final = "process-ends"
 #: Feature: the node answers TRY_EMPTY_RECORDS.
 TWO_PASS_VACUUM: Final = "two-pass-vacuum"
+#: Feature: the node keeps the standing risks of all nodes, and sends SRVID_RISKS.
+RISK_REPORTS: Final = "risk-reports"
 
 #: The field `storage` if other hosts have the same address for the file system.
 NO_ADDRESS: Final = "none"

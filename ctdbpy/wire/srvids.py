@@ -54,6 +54,8 @@ SRVID_EVENTS_TOLD: Final = 0xF4D1 << 48
 SRVID_CHANGES: Final = 0xF4D2 << 48
 #: Our own, between the nodes' watchers for alerts: a heartbeat, with what the receivers have been told.
 SRVID_ALERTS: Final = 0xF4D8 << 48
+#: Our own, from a node's survey to its daemon, and between daemons: a `NodeRisks`.
+SRVID_RISKS: Final = 0xF4E0 << 48
 SRVID_RECD_UPDATE_IP: Final = 0xF500 << 48
 SRVID_VACUUM_FETCH: Final = 0xF700 << 48
 SRVID_DETACH_DATABASE: Final = 0xF701 << 48

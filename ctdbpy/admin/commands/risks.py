@@ -9,8 +9,8 @@ from typing import Final
 from ctdbpy.admin.commands.answers import Answer, Done
 from ctdbpy.admin.commands.cluster import Finding, judge
 from ctdbpy.admin.commands.definition import Role, command
+from ctdbpy.client.mutes import read_mutes
 from ctdbpy.client.nodes import Cluster, active
-from ctdbpy.client.risks import RiskFiles
 from ctdbpy.client.targets import require_active
 from ctdbpy.diagnosis.subject import COPY_MUTES, MUTE_RISKS, SURVEY_RISKS
 from ctdbpy.errors import InvalidArgument, NotFound
@@ -43,7 +43,7 @@ class StandingRisks(Answer):
 @command("Risks", Role.VIEW)
 def list_(cluster: Cluster) -> StandingRisks:
     """Show the standing risks, and those that are muted."""
-    mutes = RiskFiles(cluster.connection).mutes()
+    mutes = read_mutes(cluster.connection)
     return StandingRisks(
         tuple(each for each in judge(cluster).findings if each.risk),
         tuple(MutedRisk(each["code"], each["subject"], each["reason"]) for each in mutes),

@@ -21,6 +21,7 @@ from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Condition
 from ctdbpy.core.effects import LogLevel
 from ctdbpy.core.inputs import PeerState
+from ctdbpy.core.membership.risk_reports import RiskReports
 from ctdbpy.core.messaging.requests import ControlRequest
 from ctdbpy.core.model.node_history import SELF_REPORTED, new_reason
 from ctdbpy.core.state import ALIVE, Client, State
@@ -96,12 +97,14 @@ class FlagReasons:
         self._leaving: Reason | None = None
         #: By sending node: the attribution of its next control.
         self._attributions: dict[int, _Attribution] = {}
+        self._risks = RiskReports(state)
 
     def begin(self) -> None:
         """Listen to other nodes, and note why this node starts with its flags."""
         state = self._state
         state.listen(SRVID_ACCOUNT, self._on_status)
         state.listen(SRVID_ORDER, self._on_attribution)
+        self._risks.begin()
         state.history.flags_changed(
             state.wall_us, state.pnn, NodeFlag(0), state.own.flags, codes.NODE_STARTING()
         )
@@ -138,6 +141,7 @@ class FlagReasons:
             for pnn in sorted(state.linked - self._sent_to):
                 state.send_message(pnn, SRVID_ACCOUNT, Reasons(status).pack())
             self._sent_to = set(state.linked)
+        self._risks.reconcile()
 
     def set_clock(self, wall_offset_s: float) -> None:
         """The host's wall clock was set: move the times noted so far by the same amount."""
@@ -252,7 +256,8 @@ class FlagReasons:
         current = tuple(reason for each in pnns for reason in self._current_reasons(each))
         events = tuple(each for each in state.history.events if pnn in (UNKNOWN_PNN, each.pnn))
         recovering_ms = 1 + int(1000 * (state.now_s - state.recovering_since_s)) if state.is_recovering else 0
-        return ReasonReport(Reasons(current), Reasons(events), recovering_ms, self._silent_ms(pnn))
+        risks = self._risks.known() if pnn == UNKNOWN_PNN else ()
+        return ReasonReport(Reasons(current), Reasons(events), recovering_ms, self._silent_ms(pnn), risks)
 
     def _silent_ms(self, pnn: int) -> int:
         """The time since the last heartbeat of a node that is late or has no link. 0 if it is not known."""

@@ -31,6 +31,7 @@ from ctdbpy.wire.profiles import (
     PERSISTENT_HANDLES,
     PLANNED_CHANGES,
     PROCESS_ENDS,
+    RISK_REPORTS,
     SHARE_PURPOSES,
     TWO_PASS_VACUUM,
     UNDECIDED_COPIES,
@@ -78,6 +79,7 @@ FEATURES: Final = (
     ACCOUNT_SIDS,
     PROCESS_ENDS,
     FORWARDED_CLIENTS,
+    RISK_REPORTS,
 )
 
 

@@ -13,10 +13,11 @@ from typing import Final
 from ctdbpy.client.addresses import address_hosts, addresses_of, unreported
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.maintenance import maintenance_of
+from ctdbpy.client.mutes import read_mutes
 from ctdbpy.client.nfs_grace import GraceFile
 from ctdbpy.client.nodes import active, connected
 from ctdbpy.client.quorum import profiles_of
-from ctdbpy.client.risks import RiskFiles
+from ctdbpy.client.risks import risks_in
 from ctdbpy.client.sites import wan_allowance_s
 from ctdbpy.conditions import codes
 from ctdbpy.diagnosis.checks.findings import Finding
@@ -36,7 +37,7 @@ from ctdbpy.wire.extensions import (
     ReasonReport,
 )
 from ctdbpy.wire.nodes import NodeEntry, NodeMap
-from ctdbpy.wire.profiles import FORWARDED_CLIENTS, PLANNED_CHANGES
+from ctdbpy.wire.profiles import FORWARDED_CLIENTS
 from ctdbpy.wire.srvids import SRVID_IPREALLOCATED, SRVID_RECONFIGURE
 
 #: How long to wait for answers of other nodes.
@@ -90,7 +91,7 @@ def _collect_once(connection: Connection, peer_timeout_s: float) -> Snapshot:
     is_any_out = any(node.flags & (NodeFlag.DISCONNECTED | NodeFlag.BANNED) for node in nodes)
     all_serve = not (is_any_out or suspended)
     is_recovering, recovering_s = _recovery(connection, nodes, leader, report)
-    profiles, risks = profiles_of(connection), RiskFiles(connection)
+    profiles = profiles_of(connection)
     keepers = [pnn for pnn in pnns if pnn in profiles and FORWARDED_CLIENTS in profiles[pnn].features]
     return Snapshot(
         pnn=connection.pnn,
@@ -110,9 +111,8 @@ def _collect_once(connection: Connection, peer_timeout_s: float) -> Snapshot:
         links=_links(connection, nodes, peer_timeout_s) if peer_timeout_s and not all_serve else {},
         maintenance=maintenance_of(connection, nodes),
         files={pnn: each.get("file") for pnn, each in profiles.items() if each.get("file")},
-        # A node that has gone back to an older release no longer updates its risks.
-        risks={pnn: risks.risks(pnn) for pnn, each in profiles.items() if PLANNED_CHANGES in each.features},
-        mutes={(each["code"], each["subject"]): each["reason"] for each in risks.mutes()},
+        risks=risks_in(connection, report, profiles),
+        mutes={(each["code"], each["subject"]): each["reason"] for each in read_mutes(connection)},
         dead_interface="" if all_serve else _dead_interface(nodes, connection.pnn),
         hosts=hosts,
         nfs_grace=GraceFile(Path(connection.path)).reason(),

@@ -67,6 +67,7 @@ profile = build(
     structures.Profile, u32, tuples_of(st.tuples(st.text(characters, max_size=8), st.text(characters)))
 )
 reason = build(structures.Reason, u64, u32, u32, u32, st.text(characters, max_size=4), text)
+node_risks = build(structures.NodeRisks, u32, text)
 reasons = build(structures.Reasons, tuples_of(reason))
 placement = build(structures.Placement, sock_addr, reason)
 node_entry = build(structures.NodeEntry, u32, u32, sock_addr)
@@ -195,7 +196,10 @@ STRUCTURES: dict[type[Structure], st.SearchStrategy[Any]] = {
     structures.NodeEvents: build(
         structures.NodeEvents, u64, tuples_of(build(structures.NodeEvent, u64, reason))
     ),
-    structures.ReasonReport: build(structures.ReasonReport, reasons, reasons),
+    structures.NodeRisks: node_risks,
+    structures.ReasonReport: build(
+        structures.ReasonReport, reasons, reasons, u64, u64, tuples_of(node_risks)
+    ),
     structures.Reasons: reasons,
     structures.RecBuffer: build(structures.RecBuffer, u32, tuples_of(rec_data)),
     structures.RecData: rec_data,
