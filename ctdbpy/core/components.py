@@ -200,7 +200,7 @@ class Components:
             self.runner,
             self.addresses,
             lambda request: self.events.run_action(request, is_trusted=True),
-            lambda: self.backend.is_draining,
+            self.backend,
         )
         self.takeovers: Takeovers = Takeovers(
             state,

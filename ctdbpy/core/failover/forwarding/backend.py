@@ -212,6 +212,15 @@ class Backend:
         """The reply to GET_KEPT_CLIENTS."""
         return KeptClients(self._list(), self.is_draining, self.problem)
 
+    async def find_unreached(self, addresses: set[str]) -> set[str]:
+        """Those of the kept addresses whose node does not answer the list now."""
+        holders = {each: self._table.kept[each].pnn for each in addresses & self._table.kept.keys()}
+        unreached: set[str] = set()
+        for pnn in sorted(set(holders.values()) - {NOBODY, self._state.pnn}):
+            if not await self._send_list(pnn):
+                unreached.update(address for address, holder in holders.items() if holder == pnn)
+        return unreached
+
     def _list(self) -> tuple[KeptAddress, ...]:
         kept = {address: entry.kept for address, entry in self._table.kept.items() if entry.kept is not None}
         return tuple(

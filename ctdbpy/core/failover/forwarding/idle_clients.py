@@ -17,6 +17,7 @@ from typing import Final
 from ctdbpy.core.effects import ClientGroup, LogLevel
 from ctdbpy.core.failover import smbd_sessions
 from ctdbpy.core.failover.addresses import LocalAddresses
+from ctdbpy.core.failover.forwarding.backend import Backend
 from ctdbpy.core.inputs import ActionFinished
 from ctdbpy.core.procedures import Promise, Runner
 from ctdbpy.core.state import State
@@ -47,7 +48,7 @@ class _Group:
 
 
 class IdleClients:
-    """run_action(request): runs a node action. is_draining(): whether this node is being drained."""
+    """run_action(request): runs a node action."""
 
     def __init__(
         self,
@@ -55,14 +56,14 @@ class IdleClients:
         runner: Runner,
         addresses: LocalAddresses,
         run_action: Callable[[bytes], Promise[ActionFinished]],
-        is_draining: Callable[[], bool],
+        backend: Backend,
     ) -> None:
         self._state = state
         self._runner = runner
         self._table = addresses.table
         self._operations = addresses.operations
         self._run_action = run_action
-        self._is_draining = is_draining
+        self._backend = backend
         self._is_watching = False
         self._last_error = ""
 
@@ -79,7 +80,7 @@ class IdleClients:
         while self._table.kept:
             await self._runner.sleep(_TICK_S)
             pause_s = PAUSE_S
-            if self._is_draining():
+            if self._backend.is_draining:
                 pause_s = (state.now_s - undrained_s) * _DRAIN_PAUSE_FRACTION
                 pause_s = min(max(pause_s, DRAIN_PAUSE_MIN_S), DRAIN_PAUSE_MAX_S)
             else:
@@ -98,13 +99,17 @@ class IdleClients:
     async def _reset_idle(self) -> None:
         if not self._groups():
             return
-        idle_since_s = self._state.now_s - (DRAIN_IDLE_S if self._is_draining() else IDLE_S)
+        idle_since_s = self._state.now_s - (DRAIN_IDLE_S if self._backend.is_draining else IDLE_S)
         busy = await self._find_busy()
-        if busy is not None and not self._table.is_silent:
+        if busy is not None:
             await self._reset([each for each in self._groups() if each.pids.isdisjoint(busy)], idle_since_s)
 
     async def _reset(self, groups: list[_Group], idle_since_s: float) -> None:
-        if groups:
+        """A client reconnects at once. A forwarder that cannot be told would still send it to this node."""
+        addresses = {address for each in groups for address, _client in each.pairs}
+        unreached = await self._backend.find_unreached(addresses)
+        groups = [each for each in groups if unreached.isdisjoint(address for address, _client in each.pairs)]
+        if groups and not self._table.is_silent:
             pairs: tuple[ClientGroup, ...] = tuple(tuple(sorted(each.pairs)) for each in groups)
             await self._operations.reset_clients(pairs, idle_since_s)
 

@@ -222,6 +222,17 @@ def test_a_drain_resets_an_idle_client_at_once_and_waits_for_one_with_an_open_fi
     assert locker.smbd.host is scene.old
 
 
+def test_an_idle_client_stays_while_the_forwarder_cannot_be_told_that_it_has_left():
+    scene = moved(SLEEPER, tolerance_s=10)
+    scene.run(1)
+    scene.act("drain", scene.old, 0.001)
+    scene.act("switch", scene.old, 7)
+    assert scene.mount.smbd is scene.smbd
+    scene.cluster.network.heal()
+    scene.run(4)
+    scene.assert_reconnected()
+
+
 def test_a_client_stays_while_another_of_its_sessions_has_an_open_file():
     scene = Scene(SLEEPER)
     scene.add_mount(LOCKER)
