@@ -37,7 +37,7 @@ def store(node: Node, *, urls: dict[str, str], is_dry_run: bool = False) -> list
         for name in changed:
             # A receiver that comes or goes gets its record with its entry.
             if urls[name] and name in known:
-                trail.record(node, Change(f"receiver/{name}", CHANGED, (Difference("url", None, HIDDEN),)))
+                trail.record(node, [Change(f"receiver/{name}", CHANGED, (Difference("url", None, HIDDEN),))])
     return changed
 
 

@@ -29,7 +29,6 @@ from ctdbpy.client.tasks import until_one_ends
 from ctdbpy.errors import ClientError, ProtocolError
 from ctdbpy.nas.audit import trail
 from ctdbpy.nas.audit.model import Record
-from ctdbpy.servers.storage import share_database
 from ctdbpy.wire.constants import BROADCAST_CONNECTED, UNKNOWN_PNN, NodeFlag
 from ctdbpy.wire.controls import Control, decode_reply
 from ctdbpy.wire.extensions import EventsWanted, NodeEvent, NodeEvents, Reason
@@ -201,15 +200,18 @@ class EventLog:
         await until_one_ends(self._poll_trail(daemon), *(self._poll_node(daemon, pnn) for pnn in nodes))
 
     async def _poll_trail(self, daemon: Connection) -> None:
-        """Read the audit trail whenever its database has changed. The daemon sends no message about that."""
-        db_id, known_seqnum = db_id_of(share_database.DATABASE), b""
-        while not any(each.db_id == db_id for each in (await daemon.ask(Control.GET_DBMAP)).entries):  # noqa: ASYNC110
-            await asyncio.sleep(_TRAIL_POLL_S)
+        """Read the audit trail whenever a database of it changes. The daemon sends no message about that."""
+        db_ids = {db_id_of(name) for name in trail.DATABASES}
+        attached: set[int] = set()
+        known_seqnums: list[bytes] = []
         while True:
             with suppress(TimeUp):
-                reply = await daemon.control(Control.GET_DB_SEQNUM, db_id)
-                if reply.status == 0 and reply.data != known_seqnum and await self._read_trail():
-                    known_seqnum = reply.data
+                if attached != db_ids:
+                    attached = db_ids & {each.db_id for each in (await daemon.ask(Control.GET_DBMAP)).entries}
+                replies = [await daemon.control(Control.GET_DB_SEQNUM, each) for each in sorted(attached)]
+                seqnums = [each.data for each in replies if each.status == 0]
+                if seqnums and seqnums != known_seqnums and await self._read_trail():
+                    known_seqnums = seqnums
             await asyncio.sleep(_TRAIL_POLL_S)
 
     async def _read_trail(self) -> bool:

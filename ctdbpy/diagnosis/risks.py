@@ -19,6 +19,8 @@ from ctdbpy.conditions import encoding
 from ctdbpy.config.paths import Paths
 from ctdbpy.config.schema import mounts
 from ctdbpy.diagnosis.subject import FIND_RISKS
+from ctdbpy.nas.audit import trail
+from ctdbpy.nas.audit.comparison import compare_entries
 from ctdbpy.runtime import jobs
 from ctdbpy.runtime.event import Event
 from ctdbpy.runtime.node import Node
@@ -73,13 +75,20 @@ def exchange(node: Node, *, pnn: int, risks: list[str]) -> list[str]:
 
 def mute(node: Node, *, code: str, subjects: list[str], reason: str) -> None:
     """Mute these risks in the cluster's database. Without a reason, unmute them."""
+    before: list[Mute] = []
 
     def change(mutes: list[Mute]) -> list[Mute]:
+        before.extend(mutes)
         others = [each for each in mutes if each["code"] != code or each["subject"] not in subjects]
         return others + [Mute(code=code, subject=each, reason=reason) for each in subjects if reason]
 
     with connect(node) as connection:
-        _MUTES.update(connection, change)
+        after = _MUTES.update(connection, change)
+    trail.record(node, compare_entries(_as_entries(before), _as_entries(after)))
+
+
+def _as_entries(mutes: list[Mute]) -> dict[str, object]:
+    return {f"mute/{each['code']} {each['subject']}".rstrip(): {"reason": each["reason"]} for each in mutes}
 
 
 def copy_mutes(node: Node) -> None:

@@ -10,6 +10,7 @@ import shutil
 import time
 from contextlib import suppress
 from dataclasses import dataclass, replace
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any, Final
 
@@ -19,8 +20,10 @@ from ctdbpy.client.maintenance import OUT_OF_SERVICE, find_record
 from ctdbpy.client.nodes import Cluster, process_exists
 from ctdbpy.client.transactions import Transaction
 from ctdbpy.conditions import codes
-from ctdbpy.errors import ClientError, ServiceError
+from ctdbpy.errors import ClientError, ProtocolError, ServiceError
 from ctdbpy.maintenance.subject import DRAIN_FILE, FINISH_DRAIN
+from ctdbpy.nas.audit import trail
+from ctdbpy.nas.audit.comparison import compare_entries
 from ctdbpy.runtime import configured, jobs
 from ctdbpy.runtime.event import Event
 from ctdbpy.runtime.node import Node
@@ -102,7 +105,7 @@ def _follow(node: Node, connection: Connection, entry: NodeEntry, record: Mainte
             jobs.trigger(node, FINISH_DRAIN)
         return
     if record:
-        _store(connection, entry.pnn, b"")
+        _store(node, connection, entry.pnn, None)
     _DRAIN.delete(node)
 
 
@@ -130,7 +133,7 @@ def begin(this_node: Node, *, node: int, reason: str, by: str, terms: dict[str, 
         elif earlier:
             record = replace(record, terms=earlier.terms)
         if record != earlier:
-            _store(connection, node, record.pack())
+            _store(this_node, connection, node, record)
 
 
 def replaces(reason: str, earlier: Maintenance) -> bool:
@@ -143,7 +146,7 @@ def replaces(reason: str, earlier: Maintenance) -> bool:
 def end(this_node: Node, *, node: int) -> None:
     """Delete a node's record."""
     with this_node.connect(timeout_s=_TIMEOUT_S) as connection:
-        _store(connection, node, b"")
+        _store(this_node, connection, node, None)
 
 
 def expect(node: Node, *, process: list[int] | None, force: bool) -> None:
@@ -155,8 +158,26 @@ def _directory(node: Node) -> Path:
     return node.state_dir("maintenance")
 
 
-def _store(connection: Connection, pnn: int, value: bytes) -> None:
+def _store(node: Node, connection: Connection, pnn: int, record: Maintenance | None) -> None:
     key = record_key(Cluster(connection).node(pnn).address.host)
     database = attach(connection, DATABASE, DbFlag.PERSISTENT)
     with Transaction(connection, database, limit_s=_TIMEOUT_S) as transaction:
-        transaction.store(key, value)
+        before = transaction.fetch(key)
+        after = record.pack() if record else b""
+        transaction.store(key, after)
+    trail.record(node, compare_entries(_as_entries(pnn, before), _as_entries(pnn, after)))
+
+
+def _as_entries(pnn: int, stored: bytes) -> dict[str, object]:
+    """A record as the audit trail shows it. One that is missing or damaged is no entry."""
+    try:
+        record = Maintenance.unpack(stored)
+    except ProtocolError:
+        return {}
+    fields: dict[str, object] = {"by": record.by, "reason": record.reason or None}
+    if record.terms:
+        with suppress(OverflowError, ValueError):
+            deadline = datetime.fromtimestamp(record.terms.deadline_us / 1e6, UTC)
+            fields["clients_until"] = deadline.isoformat(timespec="seconds")
+        fields["gives_up"] = record.terms.gives_up
+    return {f"maintenance/node {pnn}": fields}

@@ -41,4 +41,4 @@ def set_password(node: Node, *, name: str, password: str) -> None:
         if not account_files.read().has(user):
             raise ServiceError(f"cannot set the password: this node lacks {user}; see 'ctdbctl status'")
         passwords.store(user.name, password, is_disabled=bool(user.disabled))
-    trail.record(node, Change(user.key, CHANGED, (Difference("password", None, HIDDEN),)))
+    trail.record(node, [Change(user.key, CHANGED, (Difference("password", None, HIDDEN),))])

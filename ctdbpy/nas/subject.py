@@ -10,6 +10,7 @@ from ctdbpy.runtime.declarations import Action, Job, Service, lazy_import
 if TYPE_CHECKING:
     from ctdbpy.nas import accounts, commit, overview, previous_versions, store
     from ctdbpy.nas.adoption import export_adoption, share_adoption
+    from ctdbpy.nas.audit import trail
     from ctdbpy.nas.domain import completion, domain_names
     from ctdbpy.nas.grants import grants, opened_folders, preview, query, reach, walker, walks
     from ctdbpy.nas.hosts import continuous
@@ -22,6 +23,7 @@ else:
         "ctdbpy.nas", "accounts", "commit", "overview", "previous_versions", "store"
     )
     export_adoption, share_adoption = lazy_import("ctdbpy.nas.adoption", "export_adoption", "share_adoption")
+    (trail,) = lazy_import("ctdbpy.nas.audit", "trail")
     completion, domain_names = lazy_import("ctdbpy.nas.domain", "completion", "domain_names")
     grants, opened_folders, preview, query, reach, walker, walks = lazy_import(
         "ctdbpy.nas.grants", "grants", "opened_folders", "preview", "query", "reach", "walker", "walks"
@@ -133,3 +135,5 @@ WAKE_RECONCILER: Final = Action("document.wake", lambda: triggers.wake, needs_tr
 
 IS_READABLE: Final = Action("document.is_readable", lambda: store.is_readable)
 SALVAGE: Final = Action("document.salvage", lambda: store.salvage)
+# It needs no trust: a peer on a link without TLS can commit records anyway.
+RECORD_CHANGES: Final = Action("audit.record", lambda: trail.record_submitted, needs_trust=False)

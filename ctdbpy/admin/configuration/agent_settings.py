@@ -10,11 +10,13 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 
+from ctdbpy.admin.configuration import audit
 from ctdbpy.admin.configuration.rollout import READ_AT_OPEN, format_changes, set_values
 from ctdbpy.client.names import format_pnns
 from ctdbpy.client.nodes import Cluster, connected
 from ctdbpy.config import facts
 from ctdbpy.errors import ClientError
+from ctdbpy.nas.audit.submission import submit
 from ctdbpy.runtime.node_actions import run_on_nodes
 from ctdbpy.system.settings import Change, verb_for
 from ctdbpy.system.subject import SET_UNPRIVILEGED_VALUE, SET_VALUE, UNSET_UNPRIVILEGED_VALUE, UNSET_VALUE
@@ -76,6 +78,9 @@ def apply_plan(cluster: Cluster, plan: ValuePlan) -> tuple[list[int], list[str]]
     for pnn, each in stored.items():
         if not _needs_restart(each["fact"]):
             failures += set_values(cluster, pnn, [(each["fact"], None, each["after"])])
+    before = {pnn: {each["fact"]: each["before"]} for pnn, each in stored.items()}
+    after = {pnn: {each["fact"]: each["after"]} for pnn, each in stored.items()}
+    submit(cluster.connection, audit.describe("resource agent", before, after))
     return sorted(stored), failures
 
 

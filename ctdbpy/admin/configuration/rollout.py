@@ -8,12 +8,13 @@ does not serve afterwards, the change is rolled back.
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from ipaddress import ip_address, ip_interface
 from itertools import product
 from pathlib import Path
 from typing import Final
 
+from ctdbpy.admin.configuration import audit
 from ctdbpy.admin.configuration.rollback import (
     ROLLBACK_AFTER_S,
     ROLLBACK_AFTER_S_MAX,
@@ -39,6 +40,8 @@ from ctdbpy.config.yaml.reader import read_cluster
 from ctdbpy.core.quorum import Quorum, QuorumRule
 from ctdbpy.diagnosis.configuration.comparison import request_reports, with_file_name
 from ctdbpy.errors import ClientError
+from ctdbpy.nas.audit.model import ROLLED_BACK, Change
+from ctdbpy.nas.audit.submission import submit
 from ctdbpy.runtime.node_actions import run_on_nodes
 from ctdbpy.system.ssh import Host
 from ctdbpy.system.subject import LIST_INTERFACES
@@ -52,6 +55,7 @@ from ctdbpy.wire.tunables import OWN_TUNABLES, TUNABLES
 
 #: The command with which a node's administrator stores the file there. The file is its standard input.
 _STORE_COMMAND: Final = "ctdbctl config apply --this-node --yes -"
+_FILE: Final = "cluster.yaml"
 _LOG_LEVEL: Final = "[logging] log level"
 _LINK_SECURITY: Final = "[cluster] link security"
 _LOCK: Final = "[cluster] cluster lock"
@@ -88,7 +92,7 @@ class RolloutPlan:
 
     absent: Nodes of the file and the cluster that cannot be asked. fresh: Nodes that are not in the cluster
     yet. replaces: The only file that it may replace, as in the fact FILES; "" for any. warnings: Dangers
-    of the change.
+    of the change. found: By node, its facts with this file.
     """
 
     text: str
@@ -100,6 +104,7 @@ class RolloutPlan:
     changes: _Changes
     replaces: str = ""
     warnings: tuple[str, ...] = ()
+    found: Mapping[int, facts.Facts] = field(default_factory=dict)
 
     def told(self) -> list[str]:
         """The changes as lines of text."""
@@ -165,8 +170,9 @@ def make_plan(
         raise ClientError(f"cannot apply '{source}', nothing was changed: {problem}")
     replaces = "" if made_from is None else facts.file_identity(read_cluster(made_from, str(source)))
     if replaces:
-        _stored_file_ids(cluster, reachable, replaces)
-    changed, quorum = _dry_run(cluster, text, source, reachable)
+        _stored_facts(cluster.connection, reachable, replaces)
+    changed, found = _dry_run(cluster, text, source, reachable)
+    quorum = Quorum(found[cluster.connection.pnn][facts.QUORUM])
     if quorum is Quorum.NONE and len(members) > 1:
         _check_split_brain(new_file, changed, source, was_alone=len(known) == 1)
     new_nodes = tuple(pnn for pnn in members if pnn not in known)
@@ -175,7 +181,7 @@ def make_plan(
         *_network_warnings(cluster, new_file, changed),
     )
     return RolloutPlan(
-        text, source, new_file, tuple(reachable), unreachable, new_nodes, changed, replaces, warnings
+        text, source, new_file, tuple(reachable), unreachable, new_nodes, changed, replaces, warnings, found
     )
 
 
@@ -192,7 +198,8 @@ def apply_plan(
         raise ClientError(
             f"cannot wait {rollback_after_s} s for a rollback: the most is {ROLLBACK_AFTER_S_MAX} s"
         )
-    stored_ids = _stored_file_ids(cluster, plan.reachable, plan.replaces)
+    before = _stored_facts(cluster.connection, plan.reachable, plan.replaces)
+    stored_ids = {pnn: each.get(facts.FILES, "") for pnn, each in before.items()}
     change = UnconfirmedChange(cluster, plan.reachable, ROLLBACK_AFTER_S)
 
     def extend_and_store(pnn: int, why: str) -> list[str]:
@@ -211,6 +218,7 @@ def apply_plan(
         outcome = _activate_and_confirm(cluster, plan, change, rollback_after_s, is_stored=not store_failures)
     except ClientError as error:
         raise ClientError(f"{error}; the change is not confirmed, so the nodes roll it back") from error
+    _audit(cluster.connection, audit.describe(_FILE, before, plan.found), outcome.rolled_back, store_failures)
     if store_failures and not outcome.rolled_back:
         raise ClientError(
             f"cannot store '{plan.source}' on every node: {'; '.join(store_failures)}; the other nodes have "
@@ -251,6 +259,7 @@ def apply_with_ssh(
 
 def store_locally(connection: Connection, text: str, source: Path) -> None:
     """Have this node alone store the file, even if it names programs that run as root. Raises ClientError."""
+    before = _stored_facts(connection, [connection.pnn])
     request = ConfigurationRequest(ConfigurationAction.STORE, text)
     reports, findings = request_reports(connection, request, [connection.pnn])
     problems = [each.text for each in findings]
@@ -258,6 +267,18 @@ def store_locally(connection: Connection, text: str, source: Path) -> None:
         problems += [with_file_name(line, source) for line in report.problems.splitlines()]
     if problems:
         raise ClientError("cannot apply it, nothing was changed: " + "\n".join(problems))
+    changes = audit.describe(_FILE, before, _stored_facts(connection, [connection.pnn]))
+    submit(connection, [replace(each, reason=f"only on node {connection.pnn}") for each in changes])
+
+
+def _audit(connection: Connection, changes: list[Change], rolled_back: str, failures: list[str]) -> None:
+    """Add a rollout to the audit trail. Its reasons may quote the file, so the trail gets none of them."""
+    if failures:
+        changes = [replace(each, reason="some nodes have not stored it") for each in changes]
+    if rolled_back:
+        reason = "the cluster did not serve after the change"
+        changes += [Change(each.key, ROLLED_BACK, reason=reason) for each in changes]
+    submit(connection, changes)
 
 
 def _activate_and_confirm(
@@ -365,8 +386,10 @@ def _chooses_no_quorum(file: ClusterFile) -> bool:
     return any(each.option == "quorum" and each.text.lower() == "none" for each in file.settings)
 
 
-def _dry_run(cluster: Cluster, text: str, source: Path, nodes: Collection[int]) -> tuple[_Changes, Quorum]:
-    """What the file would change on each node, and its quorum. Raises ClientError with their problems."""
+def _dry_run(
+    cluster: Cluster, text: str, source: Path, nodes: Collection[int]
+) -> tuple[_Changes, dict[int, dict[str, str]]]:
+    """What the file would change on each node, and the facts with it. Raises ClientError with problems."""
     request = ConfigurationRequest(ConfigurationAction.CHECK, text)
     reports, findings = request_reports(cluster.connection, request, nodes)
     problems = [each.text for each in findings]
@@ -379,7 +402,7 @@ def _dry_run(cluster: Cluster, text: str, source: Path, nodes: Collection[int]) 
         pnn: list(facts.changes(facts.parse_facts(report.running), found[pnn]))
         for pnn, report in reports.items()
     }
-    return changed, Quorum(found[cluster.connection.pnn][facts.QUORUM])
+    return changed, found
 
 
 def _check_deleted(
@@ -422,24 +445,22 @@ def _with_unit(name: str, value: str | None) -> str:
 # -- the changes ------------------------------------------------------------------------------------
 
 
-def _stored_file_ids(cluster: Cluster, nodes: Collection[int], expected: str) -> dict[int, str]:
-    """The value of the fact FILES on each node: it identifies the file that the node has stored now.
+def _stored_facts(
+    connection: Connection, nodes: Collection[int], expected: str = ""
+) -> dict[int, dict[str, str]]:
+    """By node, the facts of the file that it has stored now. The fact FILES identifies that file.
 
     Raises ClientError if a node has another one than `expected`, unless that is "".
     """
-    reports, _findings = request_reports(
-        cluster.connection, ConfigurationRequest(ConfigurationAction.READ), nodes
-    )
-    stored_ids = {
-        pnn: facts.parse_facts(report.found).get(facts.FILES, "") for pnn, report in reports.items()
-    }
-    if expected and (others := [pnn for pnn in nodes if stored_ids.get(pnn) != expected]):
+    reports, _findings = request_reports(connection, ConfigurationRequest(ConfigurationAction.READ), nodes)
+    stored = {pnn: facts.parse_facts(report.found) for pnn, report in reports.items()}
+    if expected and (others := [pnn for pnn in nodes if stored.get(pnn, {}).get(facts.FILES) != expected]):
         raise ClientError(
             f"cannot apply it, nothing was changed: the configuration on node {format_pnns(others)} is "
             "another one, or has an error; see 'ctdbctl config check', and run 'ctdbctl config apply' with "
             "the right file"
         )
-    return stored_ids
+    return stored
 
 
 def _store(

@@ -11,8 +11,8 @@ import hashlib
 import json
 import re
 import secrets
-from collections.abc import Sequence
-from contextlib import suppress
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
 from dataclasses import asdict
 from datetime import UTC, datetime, timedelta
 from ipaddress import IPv4Network, IPv6Network, ip_address, ip_network
@@ -34,8 +34,10 @@ from ctdbpy.client.nodes import Cluster
 from ctdbpy.client.targets import require_active
 from ctdbpy.client.transactions import Transaction
 from ctdbpy.errors import ClientError, InvalidArgument
+from ctdbpy.nas.audit.comparison import compare_entries
+from ctdbpy.nas.audit.submission import submit
 from ctdbpy.runtime.node_actions import run_on_nodes
-from ctdbpy.servers.api.api_database import DATABASE, GRANT_PREFIX
+from ctdbpy.servers.api.api_database import DATABASE, GRANT_PREFIX, PORT_KEY, parse_port_setting
 from ctdbpy.servers.api.records import (
     BROWSER_CA_KEY,
     CA_KEY,
@@ -144,15 +146,44 @@ def revoke(cluster: Cluster, name: str) -> int:
     return len(revoked)
 
 
-def transaction_of(cluster: Cluster) -> Transaction:
-    """A transaction on the API's database. Raises ClientError."""
-    require_active(cluster.connection, "change grants or CAs")
+@contextmanager
+def transaction_of(cluster: Cluster) -> Iterator[Transaction]:
+    """A transaction on the API's database. The audit trail gets what it changes. Raises ClientError."""
+    connection = cluster.connection
+    require_active(connection, "change grants or CAs")
     try:
-        return Transaction(cluster.connection, attach(cluster.connection, DATABASE, DbFlag.PERSISTENT))
+        transaction = Transaction(connection, attach(connection, DATABASE, DbFlag.PERSISTENT))
     except TimeUp:
         raise TimeUp(
             "cannot change grants or CAs: this node does not serve now; see 'ctdbctl status'"
         ) from None
+    with transaction:
+        before = transaction.fetch_all()
+        yield transaction
+        after = transaction.fetch_all()
+    changes = []
+    # One by one, because a name may have several grants.
+    for key, value in after.items():
+        if value != (old := before.get(key, b"")):
+            changes += compare_entries(_as_entries(key, old), _as_entries(key, value))
+    submit(connection, changes)
+
+
+def _as_entries(key: bytes, value: bytes) -> dict[str, object]:
+    """A record as the audit trail shows it: without marks and private keys. A damaged one is no entry."""
+    with suppress(ValueError, TypeError, x509.ExtensionNotFound):
+        if key.startswith(GRANT_PREFIX):
+            grant = Grant(**json.loads(value))
+            return {f"login/{grant.name}": {"role": grant.role, "kind": grant.kind, "ends_at": grant.ends_at}}
+        if key == PORT_KEY and (port := parse_port_setting({key: value}).port):
+            return {"port/web UI": {"number": port}}
+        if key == BROWSER_CA_KEY:
+            ca = CertificateAuthority(**json.loads(value))
+            serial = x509.load_pem_x509_certificate(ca.certificate.encode()).serial_number
+            return {
+                "ca/browsers": {"valid_for": list(map(str, permitted_names(ca))), "serial": f"{serial:x}"}
+            }
+    return {}
 
 
 def _record_key(entry: Grant) -> bytes:

@@ -17,6 +17,10 @@ from ctdbpy.admin.nas import change
 from ctdbpy.client.connection import TimeUp
 from ctdbpy.client.nodes import Cluster, absent, active, connected
 from ctdbpy.errors import ClientError
+from ctdbpy.nas.audit.comparison import compare_entries
+from ctdbpy.nas.audit.model import HIDDEN
+from ctdbpy.nas.audit.submission import submit
+from ctdbpy.nas.domain.completion import as_entries
 from ctdbpy.nas.entries import WINBIND, SambaSetup, Service, select
 from ctdbpy.nas.subject import FINISH_MEMBERSHIP
 from ctdbpy.runtime.declarations import Action
@@ -108,6 +112,7 @@ class MembershipChange:
     def rejoin(self, record: Membership, ou: str) -> None:
         """Give the account a new password, or create it again. That repairs a broken trust."""
         old = self.record
+        assert old is not None, "only a member joins again"
         try:
             self._discover(record)
             self._run_here(HAS_ACCOUNT, record=record, login=self._login)
@@ -116,6 +121,8 @@ class MembershipChange:
             self._store(old)
             run_on_nodes(self._cluster.connection, self._nodes, FOLLOW_MEMBERSHIP)
             raise ClientError(f"cannot join {record['realm']} again: {error}") from None
+        renewed = {key: {**fields, "password": HIDDEN} for key, fields in as_entries(record).items()}
+        submit(self._cluster.connection, compare_entries(as_entries(old), renewed))
         self._run_on_all(RECONNECT_WINBIND)
         try:
             self._register(record)

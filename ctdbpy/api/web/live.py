@@ -6,7 +6,7 @@ Each message has a kind and JSON data, in the form of server-sent events:
     status    the answer of `cluster.status`, when it has changed
     alive     the time of the last answer, or why there is none
     events    what has happened on the nodes; the first message has all that is known
-    changes   the newest changes of the NAS, as events
+    changes   the newest changes of the audit trail, as events
     timeline  the verdict over time
     shares, exports, clients
               the lists of these commands with their time, or an `error`

@@ -157,7 +157,7 @@ def _explain_nodes(session: Session, node: int | None) -> None:
 @supports_api
 @click.argument("node", type=NODE, required=False)
 @click.option("--last", type=click.IntRange(1), metavar="NUMBER", help="Show only the newest NUMBER events.")
-@click.option("--changes", is_flag=True, help="Show all recorded changes of the NAS, and no other events.")
+@click.option("--changes", is_flag=True, help="Show all changes of the audit trail, and no other events.")
 @click.option("-w", "--watch", "--follow", is_flag=True, help="Keep running, and show new events.")
 @click.pass_obj
 def events(session: Session, node: int | None, last: int | None, changes: bool, watch: bool) -> None:

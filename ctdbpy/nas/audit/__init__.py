@@ -1,2 +1,2 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The audit trail: who has changed which share, export, LUN, account or receiver, and how."""
+"""The audit trail: which administrator has changed what, and how."""

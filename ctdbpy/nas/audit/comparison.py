@@ -1,16 +1,17 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Compares two values of the desired state field by field, and hides secrets. This module does no I/O.
+"""Compares two values field by field, and hides secrets. This module does no I/O.
 
-It knows no kind of entry: a value is any dataclass.
+It knows no kind of entry: a value is any dataclass or dict.
 """
 
 from __future__ import annotations
 
 import re
+from collections.abc import Mapping
 from dataclasses import MISSING, fields, is_dataclass
 from typing import Any, Final
 
-from ctdbpy.nas.audit.model import HIDDEN, Difference
+from ctdbpy.nas.audit.model import ADDED, CHANGED, HIDDEN, REMOVED, Change, Difference
 
 #: The options of a share or an export are free text. Those that run a command may pass it a password.
 _SECRET_NAME: Final = re.compile(
@@ -19,6 +20,20 @@ _SECRET_NAME: Final = re.compile(
 _PASSWORD_IN_URL: Final = re.compile(r"://\S*@")
 #: Of a longer list, only the items that come or go are shown.
 _LIST_CHARACTERS_MAX: Final = 100
+
+
+def compare_entries(before: Mapping[str, object], after: Mapping[str, object]) -> list[Change]:
+    """What has happened to the entries of a store, which both mappings have by their keys."""
+    changes = []
+    for key in {**before, **after}:
+        old, new = before.get(key), after.get(key)
+        if old is None and new is not None:
+            changes.append(Change(key, ADDED, compare(None, new)))
+        elif new is None and old is not None:
+            changes.append(Change(key, REMOVED, compare(old, None)))
+        elif old != new:
+            changes.append(Change(key, CHANGED, compare(old, new)))
+    return changes
 
 
 def compare(old: object, new: object) -> tuple[Difference, ...]:

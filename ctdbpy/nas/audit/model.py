@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import json
 from dataclasses import asdict, dataclass, replace
-from typing import Final
+from typing import Any, Final
 
 ADDED: Final = "added"
 CHANGED: Final = "changed"
@@ -46,7 +46,8 @@ class Difference:
 class Change:
     """What has happened to one entry.
 
-    key: such as "share/docs". action: such as ADDED. reason: for what the author has not asked for.
+    key: such as "share/docs" or "configuration/cluster.yaml". action: such as ADDED. reason: for what the
+    author has not asked for.
     omitted: the number of further differences, which did not fit into the record.
     """
 
@@ -98,7 +99,8 @@ class Record:
 def bounded(record: Record) -> Record:
     """Cut long texts, and omit the last differences, so that a record has at most RECORD_BYTES_MAX."""
     whole = record.change
-    change = Change(_cut(whole.key), whole.action, (), _cut(whole.reason), len(whole.differences))
+    total = len(whole.differences) + whole.omitted
+    change = Change(_cut(whole.key), whole.action, (), _cut(whole.reason), total)
     record = replace(record, user=_cut(record.user), front_end=_cut(record.front_end), change=change)
     free_bytes = RECORD_BYTES_MAX - len(encode(record))
     kept = []
@@ -108,7 +110,7 @@ def bounded(record: Record) -> Record:
         if free_bytes < 0:
             break
         kept.append(short)
-    change = replace(change, differences=tuple(kept), omitted=len(whole.differences) - len(kept))
+    change = replace(change, differences=tuple(kept), omitted=total - len(kept))
     return replace(record, change=change)
 
 
@@ -121,20 +123,22 @@ def decode(data: bytes) -> Record | None:
     """A stored record, or None if it is missing or damaged."""
     try:
         outer = json.loads(data)
-        inner = outer["change"]
-        differences = tuple(
-            Difference(each["field"], each["old"], each["new"]) for each in inner["differences"]
-        )
         return Record(
             number=int(outer["number"]),
             wall_us=int(outer["wall_us"]),
             node=int(outer["node"]),
             user=outer["user"],
             front_end=outer["front_end"],
-            change=Change(str(inner["key"]), inner["action"], differences, inner["reason"], inner["omitted"]),
+            change=change_from(outer["change"]),
         )
     except (ValueError, KeyError, TypeError):
         return None
+
+
+def change_from(fields: Any) -> Change:
+    """A change from its JSON. Raises KeyError and TypeError."""
+    differences = tuple(Difference(each["field"], each["old"], each["new"]) for each in fields["differences"])
+    return Change(str(fields["key"]), fields["action"], differences, fields["reason"], fields["omitted"])
 
 
 def _cut(text: str) -> str:

@@ -3,6 +3,9 @@
 
 The trail is a ring of RECORDS_MAX keys, and a head that counts them. So a change writes two small records,
 however long the trail is. Older releases neither read nor remove these keys.
+
+A change in another store gets its record afterwards, by `record`. That never creates the desired state's
+database, because nodes that have it begin to reconcile. Until it exists, the ring is in ctdb.tdb.
 """
 
 from __future__ import annotations
@@ -11,18 +14,24 @@ import json
 import logging
 import time
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Final, Protocol
+from contextlib import suppress
+from typing import Any, Final, Protocol
 
 from ctdbpy.client import local_copies
 from ctdbpy.client.authors import Author
 from ctdbpy.client.connection import Connection, TimeUp
-from ctdbpy.client.databases import TDB_LOCK
+from ctdbpy.client.databases import TDB_LOCK, attach
+from ctdbpy.client.presence import Unreadable, may_exist
+from ctdbpy.client.targets import require_active
+from ctdbpy.client.transactions import Transaction
 from ctdbpy.errors import CtdbpyError
 from ctdbpy.host.logging.lines import NOTICE
 from ctdbpy.nas.audit import model
 from ctdbpy.nas.audit.model import Change, Record
+from ctdbpy.runtime import script_database
 from ctdbpy.runtime.node import Node
 from ctdbpy.servers.storage import share_database
+from ctdbpy.wire.constants import DbFlag
 
 log = logging.getLogger("ctdbpy.audit")
 
@@ -31,6 +40,9 @@ RECORDS_MAX: Final = 5000
 KEY_PREFIX: Final = b"audit/"
 _HEAD_KEY: Final = KEY_PREFIX + b"head"
 _LOCK_TIMEOUT_S: Final = 2.0
+_WRITE_TIMEOUT_S: Final = 10.0
+#: The databases that may have a ring. That of the first is older.
+DATABASES: Final = (script_database.DATABASE, share_database.DATABASE)
 
 
 class Values(Protocol):
@@ -69,23 +81,36 @@ def log_records(records: Iterable[Record]) -> None:
         log.log(level, "%s", record.text)
 
 
-def record(node: Node, change: Change) -> None:
-    """Record a change outside the desired state, such as a new password.
+def record(node: Node, changes: Sequence[Change]) -> str:
+    """Record changes outside the desired state, such as a new password. Returns why that failed, or "".
 
-    That change cannot be taken back, so a failure is only logged, with what the record would have said.
+    They cannot be taken back, so a failure is only logged, with what the records would have said.
     """
+    if not changes:
+        return ""
     try:
-        with (
-            node.connect() as connection,
-            share_database.transaction(connection) as started,
-        ):
-            records = append(started, [change], connection.pnn, node.author)
-    except CtdbpyError as error:
+        with node.connect(timeout_s=_WRITE_TIMEOUT_S) as connection, _transaction(connection) as started:
+            records = append(started, changes, connection.pnn, node.author)
+    except (CtdbpyError, OSError) as error:
         author = node.author or Author(front_end=model.NODE)
-        lost = Record(0, 0, 0, author.user, author.front_end, change)
-        log.error("%s; cannot add that to the audit trail: %s", lost.text, error)
-    else:
-        log_records(records)
+        for change in changes:
+            lost = Record(0, 0, 0, author.user, author.front_end, change)
+            log.error("%s; cannot add that to the audit trail: %s", lost.text, error)
+        return str(error)
+    log_records(records)
+    return ""
+
+
+def record_submitted(node: Node, *, changes: list[dict[str, Any]]) -> str:
+    """`record` as a node action, for `submission`."""
+    return record(node, [model.change_from(each) for each in changes])
+
+
+def _transaction(connection: Connection) -> Transaction:
+    require_active(connection, "commit")
+    has_desired_state = may_exist(connection, share_database.DATABASE)
+    name = share_database.DATABASE if has_desired_state else script_database.DATABASE
+    return Transaction(connection, attach(connection, name, DbFlag.PERSISTENT), limit_s=_WRITE_TIMEOUT_S)
 
 
 def read(connection: Connection, *, last: int = RECORDS_MAX, after: int = 0) -> list[Record]:
@@ -96,14 +121,18 @@ def read(connection: Connection, *, last: int = RECORDS_MAX, after: int = 0) -> 
     if not TDB_LOCK.acquire(timeout=_LOCK_TIMEOUT_S):
         raise TimeUp("cannot read the audit trail: another request is using the databases")
     try:
-        values = local_copies.read(connection, share_database.DATABASE)
+        rings = [local_copies.read(connection, share_database.DATABASE)]
+        # An unreadable ctdb.tdb must not hide the main ring.
+        with suppress(Unreadable):
+            rings.insert(0, local_copies.read(connection, script_database.DATABASE))
     finally:
         TDB_LOCK.release()
-    return decode(values, last=last, after=after)
+    records = [each for ring in rings for each in decode(ring, last=last, after=after)]
+    return records[-min(last, RECORDS_MAX) :]
 
 
 def decode(values: Mapping[bytes, bytes], *, last: int = RECORDS_MAX, after: int = 0) -> list[Record]:
-    """As `read`, from the values of the database. Damaged records are skipped."""
+    """As `read`, from the values of one database. Damaged records are skipped."""
     count, _number = _decode_head(values.get(_HEAD_KEY, b""))
     records = []
     for age in range(min(count, last, RECORDS_MAX)):

@@ -10,6 +10,8 @@ from __future__ import annotations
 
 from ctdbpy.client.nodes import Cluster, active, process_exists
 from ctdbpy.nas import store
+from ctdbpy.nas.audit import trail
+from ctdbpy.nas.audit.comparison import compare_entries
 from ctdbpy.nas.entries import WINBIND, Service
 from ctdbpy.runtime.node import Node
 from ctdbpy.runtime.node_actions import run_on_nodes
@@ -41,11 +43,25 @@ def finish(node: Node, *, own: list[int] | None = None) -> Membership | None:
             ):
                 complete = membership.completed(record)
                 membership.replace(node, record, complete)
+                trail.record(node, compare_entries({}, as_entries(complete)))
                 return complete
         settings.store(record, is_member=False)
         if "after_revision" not in record and entry:
             with store.transaction(node) as document:
                 document.propose({_KEY: None})
         membership.replace(node, record, None)
+        if "after_revision" not in record:  # A join that has failed has changed nothing.
+            trail.record(node, compare_entries(as_entries(record), {}))
         run_on_nodes(connection, active(Cluster(connection).nodes()), FOLLOW_MEMBERSHIP)
     return None
+
+
+def as_entries(record: Membership) -> dict[str, dict[str, object]]:
+    """The membership as the audit trail shows it."""
+    fields: dict[str, object] = {
+        "name": record["name"],
+        "workgroup": record["workgroup"],
+        "dns_servers": record["dns_servers"] or None,
+        "registers_dns": record["registers_dns"],
+    }
+    return {f"domain/{record['realm']}": fields}

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-3.0-or-later
-// The audit trail: who has changed which share, export, LUN, account or receiver.
+// The audit trail: which administrator has changed what.
 
 import { byId, cardTable, h, note, show, timeElement } from "./dom.js";
 
@@ -21,6 +21,6 @@ export function showChanges() {
   }));
   const older = rows.splice(UNFOLDED_MAX);
   show(byId("change-list"),
-    rows.length ? cardTable(COLUMNS, rows) : note("No change of a share, an export, a LUN or a user is recorded yet."),
+    rows.length ? cardTable(COLUMNS, rows) : note("No change is recorded yet."),
     older.length > 0 && h("details", { "data-key": "older" }, h("summary", {}, `${older.length} earlier`), cardTable(COLUMNS, older)));
 }
