@@ -46,7 +46,7 @@ class AgentFiles:
 
     @classmethod
     def of(cls, node: Node) -> AgentFiles:
-        """Those of the daemon that this event is for. Raises CheckError."""
+        """Those of this node's daemon. Raises CheckError."""
         return cls(node.daemon_socket)
 
     @property

@@ -154,7 +154,7 @@ def _find_share(configuration: SambaConfiguration, name: str) -> str:
 
 
 def _check_configuration(node: Node) -> None:
-    """Add the findings of `ctdbctl config check` about Samba to the event."""
+    """Add the findings of `ctdbctl config check` about Samba to the node's conditions."""
     try:
         configuration = _read(node)
     except CheckError as error:
