@@ -31,6 +31,8 @@ COMMANDS = {
         "user add": [("n0", f"echo {PASSWORD} | ctdbctl user add user{{n}} --password-file -")],
         "share add": [("n0", "ctdbctl share add team{n} /cluster/team{n} --write @users")],
         "share grant": [("n0", "ctdbctl share grant team{n} user{n}")],
+        "status": [("n0", "ctdbctl status")],
+        "ctdb pnn": [("n0", "ctdb pnn")],
     },
     "debian": {
         "user add": [
@@ -45,8 +47,19 @@ COMMANDS = {
             ("n0", "net conf setparm team{n} 'valid users' '@users user{n}'"),
             ("n0", "setfacl -R -m u:user{n}:rwX /cluster/team{n}"),
         ],
+        "status": [("n0", "ctdb status")],
+        "ctdb pnn": [("n0", "ctdb pnn")],
     },
 }
+
+_FAILOVER_EVENTS = """
+set -e
+cd /etc/ctdb/events/legacy
+for event in 'releaseip pub0 192.0.2.1 24' 'takeip pub0 192.0.2.1 24' ipreallocated; do
+    for script in 00.ctdb 60.nfs 61.nlm-forward 70.iscsi; do ./$script.script $event; done
+done
+"""
+_CALL = "/run/ctdb/agent/call"
 
 _GANESHA_CONF = """
 NFS_CORE_PARAM { Protocols = 3, 4; }
@@ -128,13 +141,28 @@ def measure_commands(lab: Lab, flavour: str, number: int) -> dict[str, float]:
     return took_s
 
 
+def measure_events(lab: Lab) -> dict[str, float]:
+    def measure() -> float:
+        time.sleep(PAUSE_S)
+        began_s = time.monotonic()
+        lab.shell("n0", _FAILOVER_EVENTS, timeout_s=TIMEOUT_S)
+        return time.monotonic() - began_s
+
+    with_agent_s = measure()
+    lab.shell("n0", f"mv {_CALL} {_CALL}.away")
+    without_agent_s = measure()
+    lab.shell("n0", f"mv {_CALL}.away {_CALL}")
+    return {"with the agent": with_agent_s, "without": without_agent_s}
+
+
 def main() -> None:
     flavour, seconds, rounds = sys.argv[1], int(sys.argv[2]), int(sys.argv[3])
     nas = debian_nas() if flavour == "debian" else our_nas(is_for_idling=seconds > 0)
     with nas as lab:
         idle = measure_idle(lab, seconds) if seconds else []
         commands = [measure_commands(lab, flavour, number) for number in range(rounds)]
-    print(json.dumps({"idle": idle, "commands": commands}))
+        events = [measure_events(lab) for _ in range(rounds) if flavour != "debian"]
+    print(json.dumps({"idle": idle, "commands": commands, "events": events}))
 
 
 if __name__ == "__main__":

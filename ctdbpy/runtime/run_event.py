@@ -21,7 +21,6 @@ from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Condition, condition_of
 from ctdbpy.errors import CtdbpyError, ServiceError
 from ctdbpy.runtime import checks, log, subjects
-from ctdbpy.runtime.agent_files import AgentFiles, ensure_agent
 from ctdbpy.runtime.declarations import Service
 from ctdbpy.runtime.event import Event
 from ctdbpy.runtime.node import Node
@@ -51,8 +50,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     )
     log.start(name)
     if event.name in _STARTS_AGENT:
-        with suppress(CtdbpyError, OSError):  # `jobs.follow` reports that.
-            ensure_agent(AgentFiles.of(node))
+        _start_agent(node)
 
     failure: CtdbpyError | None = None
     try:
@@ -69,6 +67,14 @@ def main(argv: Sequence[str] | None = None) -> int:
     if failure:
         show(str(failure), condition_of(failure))
     return 1 if failure else 0
+
+
+def _start_agent(node: Node) -> None:
+    # Imported here, because the events of a failover start no agent, and often no other program.
+    from ctdbpy.runtime.agent_files import AgentFiles, ensure_agent
+
+    with suppress(CtdbpyError, OSError):  # `jobs.follow` reports that.
+        ensure_agent(AgentFiles.of(node))
 
 
 def _handle(service: Service, node: Node, event: Event) -> None:

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """Finds what the subjects have declared.
 
-A subject is a package with a module `subject`, directly in `ctdbpy` or in one of its packages.
+A subject is a package with a module `subject`, in `ctdbpy.servers` or directly in `ctdbpy`.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ Named = TypeVar("Named", Service, Job, Action[Any, Any])
 
 def declared(kind: type[D]) -> Iterator[D]:
     """All declarations of one kind. A subject is imported only when the caller comes to it."""
-    for package in _packages(ctdbpy.__path__[0], "ctdbpy", depth=2):
+    for package in _packages():
         for value in vars(importlib.import_module(f"{package}.subject")).values():
             if isinstance(value, kind):
                 yield value
@@ -34,11 +34,10 @@ def find(kind: type[Named], name: str) -> Named:
     raise KeyError(name)
 
 
-def _packages(directory: str, package: str, *, depth: int) -> Iterator[str]:
-    """The subjects below a package. One has no others inside."""
-    folders = sorted(each.name for each in os.scandir(directory) if each.is_dir())
-    for folder in folders:
-        if os.path.exists(f"{directory}/{folder}/subject.py"):
-            yield f"{package}.{folder}"
-        elif depth > 1 and folder != "__pycache__":
-            yield from _packages(f"{directory}/{folder}", f"{package}.{folder}", depth=depth - 1)
+def _packages() -> Iterator[str]:
+    """The servers come first, because the events of a failover are theirs."""
+    top = ctdbpy.__path__[0]
+    for parent, directory in (("ctdbpy.servers", f"{top}/servers"), ("ctdbpy", top)):
+        for name in sorted(os.listdir(directory)):
+            if os.path.exists(f"{directory}/{name}/subject.py"):
+                yield f"{parent}.{name}"

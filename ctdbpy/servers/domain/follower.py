@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """Makes this node follow the cluster's membership record.
 
-00.ctdb runs this after the start and after each recovery. So a node that is new, restored, or was away during
+This runs after the start and after each recovery. So a node that is new, restored, or was away during
 a join or a leave catches up by itself.
 """
 
@@ -17,9 +17,9 @@ from ctdbpy.errors import CtdbpyError, ServiceError
 from ctdbpy.runtime import checks, commands, configured, event_scripts, script_setup
 from ctdbpy.runtime.event import Event
 from ctdbpy.runtime.node import Node
+from ctdbpy.runtime.state import Lifetime, Marker
 from ctdbpy.servers.domain import health, host_files, membership, settings
 from ctdbpy.servers.domain.membership import Membership
-from ctdbpy.servers.domain.subject import UP_TO_DATE
 from ctdbpy.servers.smb import setup, standalone
 from ctdbpy.servers.smb.domain_state import DOMAIN_STATE, DomainState, member_name
 
@@ -34,6 +34,8 @@ _RESTARTED: Final = {
 }
 _PACKAGES: Final = {"smbd": "samba", "net": "samba-common-bin", "winbindd": "winbind"}
 _TIMEOUT_S: Final = 30.0
+#: The node follows the cluster's membership. It may miss a join or a leave while it is cut off.
+UP_TO_DATE: Final = Marker("domain", Lifetime.RECOVERY)
 
 
 def run(node: Node, _event: Event) -> None:

@@ -6,7 +6,6 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from ctdbpy.runtime.declarations import Action, Job, Preload, Service, lazy_import
-from ctdbpy.runtime.state import Lifetime, Marker
 
 if TYPE_CHECKING:
     from ctdbpy.runtime.event import Event
@@ -20,12 +19,10 @@ else:
 CHECK_INTERVAL_S: Final = 60
 #: With winbindd's cache of five minutes, a change of a user's groups counts within ten.
 GROUPS_INTERVAL_S: Final = 90
-#: The node follows the cluster's membership. It may miss a join or a leave while it is cut off.
-UP_TO_DATE: Final = Marker("domain", Lifetime.RECOVERY)
 
 
 def _has_to_follow(node: Node, _event: Event) -> bool:
-    return node.has_database("ctdbpy_domain.tdb") and not UP_TO_DATE.exists(node)
+    return node.has_database("ctdbpy_domain.tdb") and not follower.UP_TO_DATE.exists(node)
 
 
 DOMAIN_SERVICE: Final = Service(
