@@ -2,7 +2,7 @@
 """Authenticates API callers and checks their roles.
 
 On the Unix socket the caller is root. A remote caller presents a certificate or token from `ctdbctl api
-grant`. Grants are cached for `GRANT_CACHE_S`, so a revocation takes effect quickly. A node that may have
+grant`. Logins are cached for `LOGIN_CACHE_S`, so a revocation takes effect quickly. A node that may have
 missed a revocation allows only the role `view`.
 """
 
@@ -19,7 +19,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from ctdbpy.admin.commands.definition import Role
-from ctdbpy.admin.logins.grants import get_or_create_ca, hash_token
+from ctdbpy.admin.logins.issuer import get_or_create_ca, hash_token
 from ctdbpy.admin.logins.replica import Replica, update_replica
 from ctdbpy.admin.remote.channels import READY_TIMEOUT_S
 from ctdbpy.api.admission import Peer
@@ -30,21 +30,21 @@ from ctdbpy.client.tasks import spawn
 from ctdbpy.errors import ClientError, CtdbpyError
 from ctdbpy.servers.api.records import (
     CertificateAuthority,
-    Grant,
+    Login,
     SharedCertificate,
     parse_ca,
-    parse_grants,
+    parse_logins,
     parse_shared_certificate,
 )
 
 log = logging.getLogger("ctdbpy.api")
 
-GRANT_CACHE_S: Final = 1.0
-#: Unknown credentials may be new, so they trigger a reload of the grants after this delay.
+LOGIN_CACHE_S: Final = 1.0
+#: Unknown credentials may be new, so they trigger a reload of the logins after this delay.
 _RELOAD_DELAY_S: Final = 0.1
-#: Grants keep their roles for this long after they were last known to be current. That bridges an election.
+#: Logins keep their roles for this long after they were last known to be current. That bridges an election.
 _STALE_S: Final = 10.0
-#: A caller waits this long for a reload, and is then checked against the cached grants.
+#: A caller waits this long for a reload, and is then checked against the cached logins.
 _RELOAD_WAIT_S: Final = 5.0
 _DAEMON_TIMEOUT_S: Final = 10.0
 
@@ -57,8 +57,8 @@ class PermissionDenied(ClientError):
     """The caller's role does not allow what it asks for."""
 
 
-class StaleGrants(ClientError):
-    """The caller's grant may have been revoked without this node's knowledge."""
+class StaleLogins(ClientError):
+    """The caller's login may have been revoked without this node's knowledge."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,13 +85,13 @@ class Authenticator:
         self.refusals = RefusalLog()
         self._socket = daemon_socket
         # A thread of its own, so that authentication never queues behind queries.
-        self._thread = ThreadPoolExecutor(1, "grants")
+        self._thread = ThreadPoolExecutor(1, "logins")
         self._replica = Replica()
         #: By certificate serial or token hash.
-        self._grants: Mapping[str, Grant] = {}
+        self._logins: Mapping[str, Login] = {}
         self._revoked_names: dict[str, str] = {}
         self._reloading: asyncio.Task[None] | None = None
-        #: When the last finished reload began, and the last one that found the grants current.
+        #: When the last finished reload began, and the last one that found the logins current.
         self._loaded_s = self._current_s = float("-inf")
         #: When the last reload without an error began.
         self._answered_s = float("-inf")
@@ -129,48 +129,48 @@ class Authenticator:
             self.require_current(caller, what)
         return caller
 
-    async def authenticate(self, grant_id: str, kind: str, address: str) -> Caller:
-        """Look up the grant for a certificate serial or token hash. Raises Unauthenticated, NoDaemon."""
+    async def authenticate(self, login_id: str, kind: str, address: str) -> Caller:
+        """Look up the login for a certificate serial or token hash. Raises Unauthenticated, NoDaemon."""
         await self.refresh()
-        if grant_id not in self._grants:
-            # It may have been granted just now. The wait also slows down a caller that guesses tokens.
+        if login_id not in self._logins:
+            # It may have been added just now. The wait also slows down a caller that guesses tokens.
             await asyncio.sleep(_RELOAD_DELAY_S)
             await self.refresh(_RELOAD_DELAY_S)
         if self._last_error and not self._replica.records:
             # The caller is not identified yet, so the error gives no details.
             raise NoDaemon("cannot check credentials on this node now; ask another one, or try again")
-        grant = self._grants.get(grant_id)
-        if grant is None or grant.kind != kind:
+        login = self._logins.get(login_id)
+        if login is None or login.kind != kind:
             why = "it was revoked, or is of another cluster"
             if not self._replica.is_current:
                 why += ", or has not reached this node yet"
-        elif grant.is_over:
-            why = f"it has expired at {grant.ends_at}"
+        elif login.is_over:
+            why = f"it has expired at {login.ends_at}"
         else:
-            return Caller(grant.name, Role[grant.role.upper()], address)
-        raise self._refuse(grant_id, address, f"cannot accept your {kind}: {why}")
+            return Caller(login.name, Role[login.role.upper()], address)
+        raise self._refuse(login_id, address, f"cannot accept your {kind}: {why}")
 
     def require_current(self, caller: Caller, what: str) -> None:
-        """Raise StaleGrants if this node may have missed a revocation, or NoDaemon."""
+        """Raise StaleLogins if this node may have missed a revocation, or NoDaemon."""
         if time.monotonic() - self._current_s > _STALE_S:
             self.refusals.add(f"{caller}: {what}: refused: this node's grants may be stale")
             if self._last_error:
                 raise NoDaemon(self._last_error)
-            raise StaleGrants(
+            raise StaleLogins(
                 f"cannot do {what}: this node cannot confirm your grant with a quorum, so it allows only "
                 "viewing; ask another node, or run ctdbctl as root on this one"
             )
 
-    def is_valid(self, grant_id: str) -> bool:
-        """Whether the cached grant is still valid. Refreshes the cache in the background."""
-        if time.monotonic() - self._loaded_s >= GRANT_CACHE_S:
+    def is_valid(self, login_id: str) -> bool:
+        """Whether the cached login is still valid. Refreshes the cache in the background."""
+        if time.monotonic() - self._loaded_s >= LOGIN_CACHE_S:
             self._start_reload()
-        grant = self._grants.get(grant_id)
-        return grant is not None and not grant.is_over
+        login = self._logins.get(login_id)
+        return login is not None and not login.is_over
 
-    def _refuse(self, grant_id: str, address: str, why: str) -> Unauthenticated:
-        grant = self._grants.get(grant_id)
-        name = grant.name if grant else self._revoked_names.get(grant_id, "unknown caller")
+    def _refuse(self, login_id: str, address: str, why: str) -> Unauthenticated:
+        login = self._logins.get(login_id)
+        name = login.name if login else self._revoked_names.get(login_id, "unknown caller")
         self.refusals.add(f"{name} at {address}: refused: {why}")
         return Unauthenticated(why)
 
@@ -225,8 +225,8 @@ class Authenticator:
             return None
         return hmac.digest(ca.key.encode(), b"web UI sessions", "sha256") if ca else None
 
-    async def refresh(self, max_age_s: float = GRANT_CACHE_S) -> None:
-        """Reload the grants if they are older than this. Concurrent callers share one reload."""
+    async def refresh(self, max_age_s: float = LOGIN_CACHE_S) -> None:
+        """Reload the logins if they are older than this. Concurrent callers share one reload."""
         oldest_s = time.monotonic() - max_age_s
         if self._loaded_s < oldest_s:
             with suppress(TimeoutError):
@@ -236,7 +236,7 @@ class Authenticator:
 
     def _start_reload(self) -> asyncio.Task[None]:
         if self._reloading is None or self._reloading.done():
-            self._reloading = spawn("grants", self._reload())
+            self._reloading = spawn("logins", self._reload())
         return self._reloading
 
     async def _reload(self) -> None:
@@ -247,25 +247,25 @@ class Authenticator:
         started_s = time.monotonic()
         try:
             replica = await asyncio.get_running_loop().run_in_executor(self._thread, read)
-            grants: Mapping[str, Grant] = {each.mark: each for each in parse_grants(replica.records)}
+            logins: Mapping[str, Login] = {each.mark: each for each in parse_logins(replica.records)}
             self._answered_s, self._last_error = started_s, ""
         except (CtdbpyError, ValueError, TypeError) as error:  # The last two: a damaged record.
             if str(error) != self._last_error:
                 log.warning("cannot reload the grants: %s", error)
-            replica, grants, self._last_error = Replica(self._replica.records), self._grants, str(error)
+            replica, logins, self._last_error = Replica(self._replica.records), self._logins, str(error)
         if self._replica.records:
-            self._audit_changes(grants)
-        self._replica, self._grants, self._loaded_s = replica, grants, started_s
+            self._audit_changes(logins)
+        self._replica, self._logins, self._loaded_s = replica, logins, started_s
         if replica.is_current:
             self._current_s = started_s
 
-    def _audit_changes(self, grants: Mapping[str, Grant]) -> None:
-        for mark, each in grants.items():
-            if mark not in self._grants:
+    def _audit_changes(self, logins: Mapping[str, Login]) -> None:
+        for mark, each in logins.items():
+            if mark not in self._logins:
                 audit.info(
                     "new grant: %s (%s), a %s, until %s", each.name, each.role, each.kind, each.ends_at
                 )
-        for mark, each in self._grants.items():
-            if mark not in grants:
+        for mark, each in self._logins.items():
+            if mark not in logins:
                 self._revoked_names[mark] = each.name
                 audit.info("revoked grant: %s (%s), made at %s", each.name, each.role, each.made_at)

@@ -40,7 +40,7 @@ async def wait_until_wanted(authenticator: Authenticator) -> None:
 
 
 async def follow_setting(authenticator: Authenticator, proxy: TlsProxy) -> None:
-    """Follow the setting until cancelled. This also keeps the grants recent for the start of an outage."""
+    """Follow the setting until cancelled. This also keeps the logins recent for the start of an outage."""
     listener: Listener | None = None
     open_port = 0
     last_logged = ""

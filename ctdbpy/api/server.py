@@ -23,7 +23,7 @@ from typing import Final
 import grpc
 
 from ctdbpy.admin.commands import daemons
-from ctdbpy.admin.logins.grants import AUDIT_LOG
+from ctdbpy.admin.logins.issuer import AUDIT_LOG
 from ctdbpy.admin.remote.channels import PORT
 from ctdbpy.api import network_port
 from ctdbpy.api.admission import STREAMS_MAX

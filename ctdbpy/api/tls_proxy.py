@@ -23,7 +23,7 @@ from typing import Any, Final
 
 from OpenSSL import SSL, crypto
 
-from ctdbpy.admin.logins.grants import browser_hosts, constrained_ca, issue_certificate
+from ctdbpy.admin.logins.issuer import browser_hosts, constrained_ca, issue_certificate
 from ctdbpy.admin.remote.channels import SERVER_NAME
 from ctdbpy.api.admission import CONNECTIONS_MAX, Admission, Peer
 from ctdbpy.api.authorization import Authenticator

@@ -16,7 +16,7 @@ from ctdbpy.wire import srvids
 from ctdbpy.wire.addresses import AddrInfo, PublicIp, PublicIpList, SockAddr
 from ctdbpy.wire.constants import BROADCAST_CONNECTED, UNKNOWN_PNN
 from ctdbpy.wire.controls import Control
-from ctdbpy.wire.extensions import ConfigurationAction, ConfigurationRequest
+from ctdbpy.wire.extensions import ConfigurationOperation, ConfigurationRequest
 from ctdbpy.wire.profiles import FORWARDED_CLIENTS
 
 #: Number of tries, and the wait after each. Both as in upstream's tool.
@@ -77,7 +77,7 @@ def all_addresses(connection: Connection, nodes: Collection[int], timeout_s: flo
 
 def address_hosts(connection: Connection) -> dict[str, frozenset[int]]:
     """The nodes that may host each address, if cluster.yaml limits them. Other nodes do not know it."""
-    report = connection.try_ask(Control.CONFIGURE, ConfigurationRequest(ConfigurationAction.LIST_HOSTS))
+    report = connection.try_ask(Control.CONFIGURE, ConfigurationRequest(ConfigurationOperation.LIST_HOSTS))
     facts = (line.partition(" = ") for line in (report.running.splitlines() if report else ()))
     return {SockAddr.of(address).host: frozenset(map(int, pnns.split())) for address, _equals, pnns in facts}
 

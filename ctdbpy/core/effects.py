@@ -16,7 +16,7 @@ from ctdbpy.core.quorum import Quorum
 from ctdbpy.policy.comparison import Faults
 from ctdbpy.wire.addresses import Connection
 from ctdbpy.wire.arbiter import VoteRequest
-from ctdbpy.wire.extensions import ConfigurationAction, TrialStep
+from ctdbpy.wire.extensions import ConfigurationOperation, TrialStep
 from ctdbpy.wire.tunables import Tunables
 
 
@@ -354,7 +354,7 @@ class ReadHomeNodes:
 class InspectConfiguration:
     """Compare the running node with its files or a cluster file. `inputs.ConfigurationInspected` answers.
 
-    action, text, replaces: as in the request (`wire.extensions.ConfigurationRequest`).
+    operation, text, replaces: as in the request (`wire.extensions.ConfigurationRequest`).
     is_trusted: a client on this host asks, or a node over a secure link. Others may not change which
         programs run as root here.
     without_heartbeats: connected nodes from which no heartbeats arrive.
@@ -363,7 +363,7 @@ class InspectConfiguration:
     """
 
     request_id: int
-    action: ConfigurationAction
+    operation: ConfigurationOperation
     text: str
     nodes: tuple[NodesFileEntry, ...]
     public_addresses: tuple[PublicAddressEntry, ...]

@@ -47,7 +47,7 @@ from ctdbpy.net.links.node_links import NodeLinks
 from ctdbpy.store.databases import HealthDatabase
 from ctdbpy.store.disk_errors import free_bytes
 from ctdbpy.wire.cluster_keys import ClusterKey
-from ctdbpy.wire.extensions import ConfigurationAction, ConfigurationReport
+from ctdbpy.wire.extensions import ConfigurationOperation, ConfigurationReport
 from ctdbpy.wire.link_security import LinkSecurity
 
 log = logging.getLogger("ctdbpy.daemon")
@@ -372,11 +372,11 @@ class NodeHost:
         if request.step is not None:
             await self._in_thread(partial(self.files.apply_confirm_step, request.request_id, request.step))
             return
-        if request.action is ConfigurationAction.RESTORE:
+        if request.operation is ConfigurationOperation.RESTORE:
             report = await self._restore_files()
         else:
             report = await asyncio.to_thread(self.files.inspect, request)
-        is_stored = request.action is ConfigurationAction.STORE and not report.problems
+        is_stored = request.operation is ConfigurationOperation.STORE and not report.problems
         names = self.files.node_names() if is_stored else None
         self.step(
             inputs.ConfigurationInspected(request.request_id, report.pack(), names, digest=self.files.digest)

@@ -362,7 +362,7 @@ GIVEN_FILE: Final = "cluster.yaml"
 NEEDS_ADMINISTRATOR: Final = "only an administrator of this host may change"
 
 
-class ConfigurationAction(IntEnum):
+class ConfigurationOperation(IntEnum):
     """Requests to a node about its configuration."""
 
     READ = 0
@@ -386,20 +386,22 @@ class ConfigurationRequest(Structure):
         neither sends nor reads it.
     """
 
-    action: int
+    operation: int
     text: str = ""
     replaces: str = ""
 
     def write(self, writer: Writer) -> None:
-        writer.u32(self.action, "action")
+        writer.u32(self.operation, "operation")
         _write_long(writer, self.text, "text")
         if self.replaces:
             _write_long(writer, self.replaces, "replaces")
 
     @classmethod
     def read(cls, reader: Reader) -> Self:
-        action, text = reader.u32("action"), _read_text(reader, "text", CONFIGURATION_TEXT_MAX)
-        return cls(action, text, _read_text(reader, "replaces", REASON_TEXT_MAX) if reader.remaining else "")
+        operation, text = reader.u32("operation"), _read_text(reader, "text", CONFIGURATION_TEXT_MAX)
+        return cls(
+            operation, text, _read_text(reader, "replaces", REASON_TEXT_MAX) if reader.remaining else ""
+        )
 
 
 @dataclass(frozen=True, slots=True)

@@ -44,7 +44,7 @@ from ctdbpy.wire.directory import (
 from ctdbpy.wire.events import EventStatus
 from ctdbpy.wire.extensions import (
     CheckedFaults,
-    ConfigurationAction,
+    ConfigurationOperation,
     ConfigurationReport,
     ConfigurationRequest,
     DbGeneration,
@@ -119,7 +119,7 @@ __all__ = [
     "ClientPackets",
     "Codec",
     "CommitNotice",
-    "ConfigurationAction",
+    "ConfigurationOperation",
     "ConfigurationReport",
     "ConfigurationRequest",
     "Connection",

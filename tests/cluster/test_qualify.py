@@ -12,11 +12,11 @@ from pathlib import Path
 import pytest
 
 from ctdbpy.admin.qualify import table
-from ctdbpy.admin.qualify.actions.isolation import TABLE
 from ctdbpy.admin.qualify.context import Pace, QualifyOptions
 from ctdbpy.admin.qualify.pool import WorkerPool
 from ctdbpy.admin.qualify.report import CheckOutcome, CheckResult, QualifyVerdict, Report
 from ctdbpy.admin.qualify.run import PREFIX, run
+from ctdbpy.admin.qualify.steps.isolation import TABLE
 from ctdbpy.admin.qualify.uses import Use
 from ctdbpy.lab import Lab, clock, wait_until
 from ctdbpy.lab.logins import allow_logins

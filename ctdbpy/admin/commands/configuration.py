@@ -23,7 +23,12 @@ from ctdbpy.diagnosis.checks.registry import Scope
 from ctdbpy.diagnosis.configuration.comparison import check_nodes
 from ctdbpy.errors import ClientError, InvalidArgument, NotFound
 from ctdbpy.wire.controls import Control
-from ctdbpy.wire.extensions import GIVEN_FILE, ConfigurationAction, ConfigurationReport, ConfigurationRequest
+from ctdbpy.wire.extensions import (
+    GIVEN_FILE,
+    ConfigurationOperation,
+    ConfigurationReport,
+    ConfigurationRequest,
+)
 from ctdbpy.wire.misc import TunableValue, VarList
 from ctdbpy.wire.tunables import OWN_TUNABLES, find_tunable
 
@@ -89,7 +94,7 @@ class LogLevel(Answer):
 def show(cluster: Cluster, *, node: int | None = None) -> Settings:
     """Show the running configuration of a node's daemon."""
     pnn = resolve_node(cluster.connection, node)
-    request = ConfigurationRequest(ConfigurationAction.READ)
+    request = ConfigurationRequest(ConfigurationOperation.READ)
     report: ConfigurationReport | None = cluster.connection.try_ask(Control.CONFIGURE, request, destnode=pnn)
     if report is None:
         raise ClientError(f"cannot ask for the configuration: the daemon of node {pnn} is not ctdbpyd")

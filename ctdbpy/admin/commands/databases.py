@@ -311,7 +311,7 @@ def load(
             values. An empty value means that the record must not exist.
     """
     db = databases.find_database(cluster.connection, database)
-    with _exclusive_tdb_access(), Transaction(cluster.connection, db) as transaction:
+    with _tdb_lock(), Transaction(cluster.connection, db) as transaction:
         if any(transaction.fetch(each.key) != each.value for each in expected):
             raise Conflict(f"cannot store in '{db.name}': a record does not have the expected value")
         for each in records:
@@ -325,19 +325,19 @@ def push(cluster: Cluster, *, database: str, key: bytes, value: bytes) -> Stored
     db = databases.find_database(cluster.connection, database)
     if not db.is_volatile:
         raise ClientError(f"cannot push to '{db.name}': it is {db.kind}; `db put` reaches every node")
-    with _exclusive_tdb_access():
+    with _tdb_lock():
         push_record(cluster.connection, db, key, value)
     return Stored(f"the record is stored in {db.name} on all active nodes", 1)
 
 
 @contextmanager
 def _open_tdb(connection: Connection, database: Database) -> Iterator[Tdb]:
-    with _exclusive_tdb_access(), databases.open_file(connection, database) as tdb:
+    with _tdb_lock(), databases.open_file(connection, database) as tdb:
         yield tdb
 
 
 @contextmanager
-def _exclusive_tdb_access() -> Iterator[None]:
+def _tdb_lock() -> Iterator[None]:
     if not databases.TDB_LOCK.acquire(timeout=30):
         raise TimeUp("cannot open the database: another request of this program uses it for too long")
     try:

@@ -47,7 +47,7 @@ from ctdbpy.system.ssh import Host
 from ctdbpy.system.subject import LIST_INTERFACES
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.controls import Control
-from ctdbpy.wire.extensions import NEEDS_ADMINISTRATOR, ConfigurationAction, ConfigurationRequest
+from ctdbpy.wire.extensions import NEEDS_ADMINISTRATOR, ConfigurationOperation, ConfigurationRequest
 from ctdbpy.wire.misc import TunableValue
 from ctdbpy.wire.nodes import NodeEntry
 from ctdbpy.wire.srvids import SRVID_DISABLE_RECOVERIES
@@ -260,7 +260,7 @@ def apply_with_ssh(
 def store_locally(connection: Connection, text: str, source: Path) -> None:
     """Have this node alone store the file, even if it names programs that run as root. Raises ClientError."""
     before = _stored_facts(connection, [connection.pnn])
-    request = ConfigurationRequest(ConfigurationAction.STORE, text)
+    request = ConfigurationRequest(ConfigurationOperation.STORE, text)
     reports, findings = request_reports(connection, request, [connection.pnn])
     problems = [each.text for each in findings]
     for report in reports.values():
@@ -364,7 +364,7 @@ def _check_split_brain(new_file: ClusterFile, changed: _Changes, source: Path, *
 def check_reload_to_two_nodes(connection: Connection, *, was_alone: bool) -> None:
     """The same check for stored files that list two nodes. Raises ClientError, ConfigError."""
     reports, _findings = request_reports(
-        connection, ConfigurationRequest(ConfigurationAction.READ), [connection.pnn]
+        connection, ConfigurationRequest(ConfigurationOperation.READ), [connection.pnn]
     )
     if (report := reports.get(connection.pnn)) is None:
         return  # ctdbd has no quorum to lose.
@@ -390,7 +390,7 @@ def _dry_run(
     cluster: Cluster, text: str, source: Path, nodes: Collection[int]
 ) -> tuple[_Changes, dict[int, dict[str, str]]]:
     """What the file would change on each node, and the facts with it. Raises ClientError with problems."""
-    request = ConfigurationRequest(ConfigurationAction.CHECK, text)
+    request = ConfigurationRequest(ConfigurationOperation.CHECK, text)
     reports, findings = request_reports(cluster.connection, request, nodes)
     problems = [each.text for each in findings]
     for pnn, report in reports.items():
@@ -452,7 +452,7 @@ def _stored_facts(
 
     Raises ClientError if a node has another one than `expected`, unless that is "".
     """
-    reports, _findings = request_reports(connection, ConfigurationRequest(ConfigurationAction.READ), nodes)
+    reports, _findings = request_reports(connection, ConfigurationRequest(ConfigurationOperation.READ), nodes)
     stored = {pnn: facts.parse_facts(report.found) for pnn, report in reports.items()}
     if expected and (others := [pnn for pnn in nodes if stored.get(pnn, {}).get(facts.FILES) != expected]):
         raise ClientError(
@@ -476,7 +476,7 @@ def _store(
     for pnn in nodes:
         by_file.setdefault(stored_ids.get(pnn, ""), []).append(pnn)
     for replaces, pnns in by_file.items():
-        request = ConfigurationRequest(ConfigurationAction.STORE, text, replaces)
+        request = ConfigurationRequest(ConfigurationOperation.STORE, text, replaces)
         reports, findings = request_reports(cluster.connection, request, pnns)
         failures += [each.text for each in findings]
         for pnn, report in reports.items():

@@ -14,7 +14,7 @@ from typing import Final
 
 from ctdbpy.admin.commands import addresses
 from ctdbpy.admin.commands.definition import Role
-from ctdbpy.admin.logins import grants
+from ctdbpy.admin.logins import issuer
 from ctdbpy.admin.remote.channels import PORT
 from ctdbpy.client.nodes import Cluster, absent, active, connected
 from ctdbpy.client.targets import require_active
@@ -23,7 +23,7 @@ from ctdbpy.errors import ClientError
 from ctdbpy.runtime.node_actions import run_on_node, run_on_nodes
 from ctdbpy.servers.api import api_server
 from ctdbpy.servers.api.api_database import PORT_KEY, PortSetting, parse_port_setting, read_local_copy
-from ctdbpy.servers.api.records import CertificateAuthority, Grant, parse_ca
+from ctdbpy.servers.api.records import CertificateAuthority, Login, parse_ca
 from ctdbpy.servers.api.subject import LIST_ENDPOINTS, START_TIMEOUT_S
 from ctdbpy.system.subject import READ_NAMES
 from ctdbpy.waiting import attempts
@@ -49,11 +49,11 @@ class Opening:
 
 
 @dataclass(frozen=True, slots=True)
-class Login:
+class OpenedPort:
     """The result of `open_port`. Only the hash of the token is stored."""
 
     port: int
-    grant: Grant
+    login: Login
     token: str
 
 
@@ -81,35 +81,35 @@ def plan_opening(cluster: Cluster) -> Opening:
         return Opening(covered, old_ca, replaces_ca=False)
 
     # The public addresses are known without the nodes that are down.
-    names = set(grants.cluster_names(cluster, connected(cluster.nodes())))
+    names = set(issuer.cluster_names(cluster, connected(cluster.nodes())))
     if old_ca is not None:
-        names.update(map(str, grants.permitted_names(old_ca)))
-    new_ca = grants.constrained_ca(sorted(names))
+        names.update(map(str, issuer.permitted_names(old_ca)))
+    new_ca = issuer.constrained_ca(sorted(names))
     if not (covered := _covered(new_ca, hosts)):
         raise ClientError("cannot open the web UI: this host has no name or address that a browser could use")
     return Opening(covered, new_ca, replaces_ca=old_ca is not None)
 
 
-def open_port(cluster: Cluster, opening: Opening, name: str, role: Role, port: int | None) -> Login:
-    """Store that the port is open, and grant a role to a new token. Raises ClientError.
+def open_port(cluster: Cluster, opening: Opening, name: str, role: Role, port: int | None) -> OpenedPort:
+    """Store that the port is open, and add a login with a new token. Raises ClientError.
 
     port: None for the one that is open already, or else the default.
     """
-    grant, credentials = grants.create_grant(cluster, name, role, LOGIN_DAYS, with_token=True)
-    with grants.transaction_of(cluster) as transaction:
+    login, credentials = issuer.create_login(cluster, name, role, LOGIN_DAYS, with_token=True)
+    with issuer.transaction_of(cluster) as transaction:
         before = _fetch_setting(transaction)
-        login_key = grants.store_grant(transaction, grant)
+        login_key = issuer.store_login(transaction, login)
         setting = PortSetting(port or before.port or PORT, (*before.logins, login_key.decode()))
         transaction.store(PORT_KEY, setting.encode())
-        grants.store_browser_ca(transaction, opening.browser_ca)
-        grants.store_shared_certificate(transaction, opening.browser_ca, opening.hosts)
-    return Login(setting.port, grant, credentials.token)
+        issuer.store_browser_ca(transaction, opening.browser_ca)
+        issuer.store_shared_certificate(transaction, opening.browser_ca, opening.hosts)
+    return OpenedPort(setting.port, login, credentials.token)
 
 
 def close_port(cluster: Cluster) -> None:
     """Store that the port is closed, and revoke the tokens of `open_port`. Raises ClientError."""
     require_active(cluster.connection, "close the web UI")
-    with grants.transaction_of(cluster) as transaction:
+    with issuer.transaction_of(cluster) as transaction:
         for key in _fetch_setting(transaction).logins:
             transaction.store(key.encode(), b"")
         # Not deleted: on a stopped node, the leader's record has to replace the node's own.
@@ -175,7 +175,7 @@ def _watch(
 
 
 def _covered(ca: CertificateAuthority, hosts: Sequence[str]) -> tuple[str, ...]:
-    return tuple(host for host in hosts if grants.can_sign_for(ca, host))
+    return tuple(host for host in hosts if issuer.can_sign_for(ca, host))
 
 
 def _fetch_setting(transaction: Transaction) -> PortSetting:

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""This node's replica of the grants, and whether it is current.
+"""This node's replica of the logins, and whether it is current.
 
-A node that is inactive or cut off misses commits, and so revocations. An inactive node fetches the grants
+A node that is inactive or cut off misses commits, and so revocations. An inactive node fetches the logins
 from the leader. A node without a quorum cannot know what it has missed.
 """
 
@@ -15,7 +15,7 @@ from ctdbpy.client.connection import Connection, answer_of
 from ctdbpy.client.nodes import Cluster, active, connected
 from ctdbpy.client.presence import Unreadable
 from ctdbpy.runtime.node_actions import run_on_nodes
-from ctdbpy.servers.api.api_database import DATABASE, GRANT_PREFIX, read_local_copy
+from ctdbpy.servers.api.api_database import DATABASE, LOGIN_PREFIX, read_local_copy
 from ctdbpy.servers.api.subject import EXPORT_LOGINS
 from ctdbpy.wire.codecs import U64
 from ctdbpy.wire.constants import NodeFlag, RecoveryMode
@@ -41,7 +41,7 @@ class Replica:
 
 
 def update_replica(connection: Connection, previous: Replica) -> Replica:
-    """Read the newest grants that this node can get. Never waits for a recovery. Raises ClientError."""
+    """Read the newest logins that this node can get. Never waits for a recovery. Raises ClientError."""
     sources = _current_nodes(connection)
     control, db_id = Control.GET_DB_SEQNUM, db_id_of(DATABASE)
     if sources == [connection.pnn]:
@@ -51,7 +51,7 @@ def update_replica(connection: Connection, previous: Replica) -> Replica:
     try:
         local = Replica(read_local_copy(connection))
     except Unreadable:
-        local = Replica()  # It is older than any other, so the grants are fetched.
+        local = Replica()  # It is older than any other, so the logins are fetched.
     newest = local if local.seqnum >= previous.seqnum else Replica(previous.records)
     replies = connection.controls(control, db_id, nodes=sources, timeout_s=_PEER_TIMEOUT_S)
     if not sources or len(replies) < len(sources):
@@ -64,7 +64,7 @@ def update_replica(connection: Connection, previous: Replica) -> Replica:
     results, errors = run_on_nodes(connection, sources, EXPORT_LOGINS)
     if errors:
         return newest
-    cas = {key: value for key, value in local.records.items() if not key.startswith(GRANT_PREFIX)}
+    cas = {key: value for key, value in local.records.items() if not key.startswith(LOGIN_PREFIX)}
     fetched = (
         Replica(
             cas | {bytes.fromhex(key): bytes.fromhex(value) for key, value in each.items()}, is_current=True

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""An agent: a process that runs the tests' actions on one node, one at a time. `worker` has the protocol.
+"""An agent: a process that runs the tests' steps on one node, one at a time. `worker` has the protocol.
 
 Locks belong to processes, so each lock holder and each waiter of a test is an agent of its own.
 """
@@ -14,7 +14,7 @@ import socket
 from collections.abc import Callable, Mapping
 from typing import Any, Final
 
-from ctdbpy.admin.qualify.actions import (
+from ctdbpy.admin.qualify.steps import (
     address_moves,
     contention,
     facts,
@@ -26,9 +26,9 @@ from ctdbpy.admin.qualify.actions import (
     nfs_data,
     races,
 )
-from ctdbpy.admin.qualify.actions.state import AgentState
+from ctdbpy.admin.qualify.steps.state import AgentState
 
-ACTIONS: Final[Mapping[str, Callable[..., object]]] = {
+STEPS: Final[Mapping[str, Callable[..., object]]] = {
     name: function
     for module in (
         address_moves,
@@ -58,10 +58,10 @@ def serve(sock: socket.socket) -> None:
 
 
 def _execute(state: AgentState, request: Mapping[str, Any]) -> dict[str, object]:
-    action = ACTIONS.get(request["do"])
-    if action is None:
+    step = STEPS.get(request["do"])
+    if step is None:
         return {"id": request["id"], "error": f"this release cannot do '{request['do']}'", "errno": 0}
     try:
-        return {"id": request["id"], "result": action(state, **request["with"])}
+        return {"id": request["id"], "result": step(state, **request["with"])}
     except OSError as error:
         return {"id": request["id"], "error": error.strerror or str(error), "errno": error.errno or 0}

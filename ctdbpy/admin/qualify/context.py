@@ -131,7 +131,7 @@ class Test:
 
 @dataclass(slots=True)
 class RunContext:
-    """What a test works with. directory: its own. facts: by pnn, what `actions.facts` has found."""
+    """What a test works with. directory: its own. facts: by pnn, what `steps.facts` has found."""
 
     pool: WorkerPool
     directory: str
@@ -160,10 +160,10 @@ class RunContext:
         return path
 
     def call_all(
-        self, agents: Sequence[Agent], action: str, *, timeout_s: float = REPLY_TIMEOUT_S, **args: object
+        self, agents: Sequence[Agent], step: str, *, timeout_s: float = REPLY_TIMEOUT_S, **args: object
     ) -> list[Any]:
-        """Run an action on all these agents concurrently. Returns their results in order."""
-        return self.pool.wait([agent.submit(action, **args) for agent in agents], timeout_s)
+        """Run a step on all these agents concurrently. Returns their results in order."""
+        return self.pool.wait([agent.submit(step, **args) for agent in agents], timeout_s)
 
     def clocks(self, agents: Sequence[Agent]) -> dict[int, ClockOffset]:
         """The clocks of the nodes of these agents, by pnn."""

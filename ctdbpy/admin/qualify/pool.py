@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The pool of workers, one on each node. Tests call actions on agents: processes that a worker forks.
+"""The pool of workers, one on each node. Tests call steps on agents: processes that a worker forks.
 
 A worker is `ctdbctl qualify --worker`, in a session that Ctrl-C does not end before the clean-up.
 """
@@ -18,7 +18,7 @@ from ctdbpy.errors import ClientError
 from ctdbpy.system.ssh import Host, Session
 from ctdbpy.waiting import readable
 
-#: How long an answer may take, besides the time that the action needs by itself.
+#: How long an answer may take, besides the time that the step needs by itself.
 REPLY_TIMEOUT_S: Final = 20.0
 #: A login may take long, for example if a name server does not answer.
 START_TIMEOUT_S: Final = 90.0
@@ -31,15 +31,15 @@ _CLOSE_TIMEOUT_S: Final = 25.0
 _CLOCK_TRIES: Final = 15
 
 
-class ActionFailed(ClientError):
-    """An action failed on a node. `errno` is 0 if the error has no number."""
+class StepFailed(ClientError):
+    """A step failed on a node. `errno` is 0 if the error has no number."""
 
     def __init__(self, text: str, number: int) -> None:
         super().__init__(text)
         self.errno = number
 
 
-class ActionTimeout(ClientError):
+class StepTimeout(ClientError):
     """An agent did not answer in time."""
 
 
@@ -52,17 +52,17 @@ class PendingCall:
     """A request to an agent, and its answer once it has arrived."""
 
     agent: Agent
-    action: str
+    step: str
     is_answered: bool = False
     result: Any = None
     error: str = ""
     errno: int = 0
 
     def value(self) -> Any:
-        """The result. Raises ActionFailed."""
+        """The result. Raises StepFailed."""
         assert self.is_answered, "wait for it first"
         if self.error:
-            raise ActionFailed(f"{self.agent.node}: '{self.action}' failed: {self.error}", self.errno)
+            raise StepFailed(f"{self.agent.node}: '{self.step}' failed: {self.error}", self.errno)
         return self.result
 
 
@@ -88,19 +88,19 @@ class WorkerNode:
 
 @dataclass(eq=False, slots=True)
 class Agent:
-    """A process on a node. Each action waits for the one before it."""
+    """A process on a node. Each step waits for the one before it."""
 
     pool: WorkerPool
     node: WorkerNode
     name: str
 
-    def submit(self, action: str, **args: object) -> PendingCall:
-        """Start an action without waiting for its result."""
-        return self.pool.submit(self, action, args)
+    def submit(self, step: str, **args: object) -> PendingCall:
+        """Start a step without waiting for its result."""
+        return self.pool.submit(self, step, args)
 
-    def call(self, action: str, *, timeout_s: float = REPLY_TIMEOUT_S, **args: object) -> Any:
-        """Run an action and return its result. Raises ActionFailed, ActionTimeout, NodeLost."""
-        return self.pool.wait([self.submit(action, **args)], timeout_s)[0]
+    def call(self, step: str, *, timeout_s: float = REPLY_TIMEOUT_S, **args: object) -> Any:
+        """Run a step and return its result. Raises StepFailed, StepTimeout, NodeLost."""
+        return self.pool.wait([self.submit(step, **args)], timeout_s)[0]
 
     def kill(self) -> PendingCall:
         """Kill the process with SIGKILL. The answer comes when it is gone."""
@@ -158,7 +158,7 @@ class WorkerPool:
         for node in self.alive() if path else ():
             try:
                 self.new_agent(node).call("remove", path=path, timeout_s=_REMOVE_TIMEOUT_S)
-            except ActionFailed as error:
+            except StepFailed as error:
                 if error.errno:
                     continue
             except ClientError:
@@ -193,21 +193,21 @@ class WorkerPool:
         """Kill all agents. Returns the nodes where one does not exit: it hangs in the file system."""
         killed = [agent.kill() for agent in self._agents if not agent.node.lost_reason]
         self._agents = []
-        with suppress(ActionTimeout, NodeLost):
+        with suppress(StepTimeout, NodeLost):
             self.wait(killed, _KILL_TIMEOUT_S)
         return sorted({str(each.agent.node) for each in killed if not each.is_answered})
 
-    def submit(self, agent: Agent, action: str, args: Mapping[str, object]) -> PendingCall:
+    def submit(self, agent: Agent, step: str, args: Mapping[str, object]) -> PendingCall:
         """Send a request to an agent."""
         self._last_id += 1
-        call = PendingCall(agent, action)
+        call = PendingCall(agent, step)
         agent.node.require_alive()
         self._pending[self._last_id] = call
-        self._send(agent.node, {"id": self._last_id, "hand": agent.name, "do": action, "with": args})
+        self._send(agent.node, {"id": self._last_id, "hand": agent.name, "do": step, "with": args})
         return call
 
     def wait(self, calls: Iterable[PendingCall], timeout_s: float) -> list[Any]:
-        """Wait for all answers, and return the results. Raises ActionFailed, ActionTimeout, NodeLost."""
+        """Wait for all answers, and return the results. Raises StepFailed, StepTimeout, NodeLost."""
         calls = list(calls)
         deadline_s = time.monotonic() + timeout_s
         while waiting := [each for each in calls if not each.is_answered]:
@@ -216,14 +216,14 @@ class WorkerPool:
             remaining_s = deadline_s - time.monotonic()
             if remaining_s <= 0:
                 late = waiting[0]
-                raise ActionTimeout(
-                    f"{late.agent.node}: '{late.action}' has not finished after {timeout_s:.0f} s"
+                raise StepTimeout(
+                    f"{late.agent.node}: '{late.step}' has not finished after {timeout_s:.0f} s"
                 )
             self._poll(remaining_s)
         return [each.value() for each in calls]
 
     def wait_any(self, calls: Sequence[PendingCall], timeout_s: float) -> PendingCall:
-        """Wait until one of these is answered. Raises ActionTimeout, NodeLost."""
+        """Wait until one of these is answered. Raises StepTimeout, NodeLost."""
         deadline_s = time.monotonic() + timeout_s
         while True:
             for each in calls:
@@ -232,9 +232,7 @@ class WorkerPool:
                 each.agent.node.require_alive()
             remaining_s = deadline_s - time.monotonic()
             if remaining_s <= 0:
-                raise ActionTimeout(
-                    f"'{calls[0].action}' has not finished on any node after {timeout_s:.0f} s"
-                )
+                raise StepTimeout(f"'{calls[0].step}' has not finished on any node after {timeout_s:.0f} s")
             self._poll(remaining_s)
 
     def idle(self, seconds: float) -> None:

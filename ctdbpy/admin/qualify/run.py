@@ -14,7 +14,7 @@ from typing import Any, Final
 
 from ctdbpy.admin.qualify import table
 from ctdbpy.admin.qualify.context import CheckFailed, Measurement, NotTested, QualifyOptions, RunContext, Test
-from ctdbpy.admin.qualify.pool import ActionFailed, ActionTimeout, NodeLost, WorkerNode, WorkerPool
+from ctdbpy.admin.qualify.pool import NodeLost, StepFailed, StepTimeout, WorkerNode, WorkerPool
 from ctdbpy.admin.qualify.remedies import file_system_type, remedy
 from ctdbpy.admin.qualify.report import CheckOutcome, CheckResult, Distribution, NodeInfo, Report
 from ctdbpy.admin.qualify.saved_reports import file_name
@@ -88,12 +88,12 @@ def _prepare(pool: WorkerPool, path: str, directory: str) -> dict[int, Mapping[s
         names = first.call("names", path=path)
         pool.register_cleanup(directory)
         first.call("make_directory", path=directory)
-    except ActionFailed as error:
+    except StepFailed as error:
         raise ClientError(f"cannot test '{path}': {error}") from None
     for name in names:
         found = _LEFTOVER.fullmatch(name)
         if found and int(found[1]) < time.time() - _LEFTOVER_AGE_S:
-            with suppress(ActionFailed):
+            with suppress(StepFailed):
                 first.call("remove", path=f"{path}/{name}", timeout_s=60)
     agents = [pool.new_agent(node) for node in pool.nodes]
     calls = [agent.submit("facts", path=path) for agent in agents]
@@ -146,9 +146,9 @@ def _run_one(context: RunContext, test: Test) -> CheckResult:
         outcome, text, counts = CheckOutcome.NOT_TESTED, str(error), counts and error.counts
     except NodeLost as error:
         outcome, text = CheckOutcome.NOT_TESTED, str(error)
-    except ActionFailed as error:
+    except StepFailed as error:
         outcome, text = CheckOutcome.NOT_TESTED if error.errno in _DISK_FULL_ERRNOS else outcome, str(error)
-    except ActionTimeout as error:
+    except StepTimeout as error:
         text = str(error)
     except CheckFailed as error:
         text, measurement, repair, rules_out = str(error), error.measurement, error.repair, error.rules_out

@@ -95,7 +95,7 @@ class Follower:
                     )
             if self._closed.wait(_RETRY_S):
                 return
-            # A cache runs for longer than a grant lasts, so the file may have been replaced.
+            # A cache runs for longer than a login lasts, so the file may have been replaced.
             with suppress(ClientError):
                 self._credentials = credentials_for(self._hosts, self._credentials_source)
 

@@ -10,7 +10,7 @@ import grpc
 from ctdbpy.admin.commands.databases import Conflict
 from ctdbpy.admin.remote.channels import PROBLEM_KEY
 from ctdbpy.admin.remote.messages import new_message
-from ctdbpy.api.authorization import PermissionDenied, StaleGrants, Unauthenticated
+from ctdbpy.api.authorization import PermissionDenied, StaleLogins, Unauthenticated
 from ctdbpy.api.command_runner import Overloaded
 from ctdbpy.api.event_stream import EventsLost
 from ctdbpy.api.idempotency import OutcomeUnknown, RequestIdReused
@@ -35,7 +35,7 @@ _ERROR_TABLE: Final[tuple[tuple[type[Exception], grpc.StatusCode, str, str], ...
         "make some on a node: 'ctdbctl api grant NAME'",
     ),
     (PermissionDenied, Code.PERMISSION_DENIED, "role_too_low", "ask an administrator for a higher role"),
-    (StaleGrants, Code.UNAVAILABLE, "stale_grants", "ask another node"),
+    (StaleLogins, Code.UNAVAILABLE, "stale_grants", "ask another node"),
     (EventsLost, Code.OUT_OF_RANGE, "events_lost", "begin without a position"),
     (RequestIdReused, Code.ALREADY_EXISTS, "request_id_used", "use a new id for each request"),
     (OutcomeUnknown, Code.ABORTED, "unsure", "look at the cluster first"),

@@ -184,7 +184,7 @@ class Methods:
             # This lets the client resume on another node even before its first event.
             await context.send_initial_metadata(((POSITION_KEY, begin),))
             async for event in history.events(begin):
-                # A caller whose grant has expired or was revoked gets no further event.
+                # A caller whose login has expired or was revoked gets no further event.
                 await self._authorize(context, Role.VIEW, "Events.Watch")
                 yield messages.encode_answer(event).SerializeToString()
         except (CtdbpyError, ValueError) as error:

@@ -14,7 +14,7 @@ Each message has a kind and JSON data, in the form of server-sent events:
     scripts   the results of each node's event scripts
     fences    the answer of `fences.status`
     databases the answer of `databases.list_`
-    tasks     running and recent actions
+    tasks     running and recent commands
 """
 
 from __future__ import annotations
@@ -35,8 +35,8 @@ from ctdbpy.admin.commands.reasons import Event
 from ctdbpy.api.command_runner import CommandRunner
 from ctdbpy.api.event_stream import EventsLost
 from ctdbpy.api.web import graphs, scripts, timeline
-from ctdbpy.api.web.actions import Task
 from ctdbpy.api.web.queries import SlowQueries
+from ctdbpy.api.web.tasks import Task
 from ctdbpy.client.tasks import until_one_ends
 from ctdbpy.errors import CtdbpyError
 

@@ -9,8 +9,8 @@
     POST /node     why a node is in its state
     POST /verdict  only the verdict, for the title of a hidden tab
     POST /query    ask the nodes (`web.queries`)
-    POST /question what a user has to confirm before an action
-    POST /act      start an action (`web.actions`)
+    POST /question what a user has to confirm before a command
+    POST /act      start a command (`web.tasks`)
 
 All but the first two need a session. Bodies are JSON, so cross-site forms cannot send them.
 """
@@ -38,24 +38,24 @@ from ctdbpy.admin.commands.answers import Answer, to_json_data
 from ctdbpy.admin.commands.cluster import judge
 from ctdbpy.admin.commands.confirmation import question
 from ctdbpy.admin.commands.definition import Role
-from ctdbpy.admin.logins.grants import hash_token
+from ctdbpy.admin.logins.issuer import hash_token
 from ctdbpy.admin.logins.login_links import redeem_link
 from ctdbpy.api.admission import Peer
 from ctdbpy.api.audit import audit
 from ctdbpy.api.authorization import ROOT, Authenticator, Caller, Unauthenticated
 from ctdbpy.api.command_runner import CALLER, CommandRunner, exit_on_failure
-from ctdbpy.api.web.actions import (
-    ActionRunner,
-    InvalidAction,
-    NotAllowed,
-    describe_actions,
-    find_action,
-    parse_arguments,
-)
 from ctdbpy.api.web.details import address_details, node_details
 from ctdbpy.api.web.live import LiveFeed, encode_event
 from ctdbpy.api.web.queries import ADMIN_QUERIES, QUERIES
 from ctdbpy.api.web.sessions import SESSION_LIFETIME_S, Sessions, WebSession, WebUser
+from ctdbpy.api.web.tasks import (
+    InvalidTask,
+    NotAllowed,
+    TaskRunner,
+    describe_commands,
+    find_command,
+    parse_arguments,
+)
 from ctdbpy.client.tasks import spawn
 from ctdbpy.errors import CtdbpyError
 
@@ -103,7 +103,7 @@ def link_validator(run_dir: Path) -> TokenValidator:
 class WebServer:
     """Serves the web UI on the sockets passed to `listen`, until the end of the `async with` block.
 
-    With an `authenticator`, the tokens of grants log in, too.
+    With an `authenticator`, the tokens of the API log in, too.
     """
 
     def __init__(
@@ -122,7 +122,7 @@ class WebServer:
         #: Only this process knows its tasks, so a browser has to notice when another one answers.
         self._server_id = secrets.token_hex(8)
         self._live = LiveFeed(commands)
-        self._actions = ActionRunner(commands, self._live.publish_tasks)
+        self._tasks = TaskRunner(commands, self._live.publish_tasks)
         self._files = dict(_files())
         self._runner = web.AppRunner(self._application(), access_log=None, auto_decompress=False)
         self._feed_task: asyncio.Task[None] | None = None
@@ -195,20 +195,20 @@ class WebServer:
         return response
 
     async def _find_user(self, token: str) -> WebUser | None:
-        """Like a `TokenValidator`. Raises ClientError if the grants cannot be read."""
+        """Like a `TokenValidator`. Raises ClientError if the logins cannot be read."""
         found, authenticator = await self._validate_token(token), self._authenticator
         if found is not None or authenticator is None:
             return found
-        grant_id = hash_token(token.strip())
+        login_id = hash_token(token.strip())
         try:
-            caller = await authenticator.authenticate(grant_id, "token", _ADDRESS.get())
+            caller = await authenticator.authenticate(login_id, "token", _ADDRESS.get())
         except Unauthenticated:
             return None
-        return WebUser(caller.name, caller.role, grant_id)
+        return WebUser(caller.name, caller.role, login_id)
 
     @web.middleware
     async def _identify(self, request: web.Request, handler: Handler) -> web.StreamResponse:
-        """For a request with a session: note its caller, and reload the grants before they are checked."""
+        """For a request with a session: note its caller, and reload the logins before they are checked."""
         peer = self._peer(request)
         is_local = request.transport is not None and not _is_encrypted(request)
         _ADDRESS.set(peer.address if peer else ROOT.address if is_local else "an unknown address")
@@ -220,13 +220,13 @@ class WebServer:
             CALLER.set(_caller(user))
             if peer:
                 peer.trust()
-            if user.grant_id and self._authenticator is not None:
+            if user.login_id and self._authenticator is not None:
                 await self._authenticator.refresh()
         return await handler(request)
 
-    def _require_current_grant(self, user: WebUser) -> None:
-        """Raise HTTPConflict if the user's grant may have been revoked without this node's knowledge."""
-        if user.grant_id and self._authenticator is not None:
+    def _require_current_login(self, user: WebUser) -> None:
+        """Raise HTTPConflict if the user's login may have been revoked without this node's knowledge."""
+        if user.login_id and self._authenticator is not None:
             caller = CALLER.get()
             assert caller is not None
             try:
@@ -270,7 +270,7 @@ class WebServer:
                     "hello",
                     {
                         "session": {"name": user.name, "role": user.role.name.lower()},
-                        "actions": describe_actions(user.role),
+                        "actions": describe_commands(user.role),
                         "server": self._server_id,
                     },
                 )
@@ -316,7 +316,7 @@ class WebServer:
             return _error(403, f"role '{role.name.lower()}' may not do this")
         try:
             arguments = parse_arguments(name, QUERIES[name], body)
-        except InvalidAction as error:
+        except InvalidTask as error:
             return _error(400, str(error))
         return web.json_response(await self._live.queries.ask(name, arguments))
 
@@ -324,11 +324,11 @@ class WebServer:
         self._session(request)
         body = await _json(request)
         try:
-            action = find_action(body)
-            arguments = parse_arguments(body["action"], action.command, body, action.target)
-        except InvalidAction as error:
+            offered = find_command(body)
+            arguments = parse_arguments(body["action"], offered.command, body, offered.target)
+        except InvalidTask as error:
             return _error(400, str(error))
-        return await self._respond_with(partial(question, command=action.command), arguments=arguments)
+        return await self._respond_with(partial(question, command=offered.command), arguments=arguments)
 
     async def _respond_with(self, query: Callable[..., Answer], **arguments: Any) -> web.Response:
         try:
@@ -338,17 +338,17 @@ class WebServer:
 
     async def _act(self, request: web.Request) -> web.Response:
         user = self._session(request).user
-        self._require_current_grant(user)
+        self._require_current_login(user)
         by = user.name if _ADDRESS.get() == ROOT.address else f"{user.name} at {_ADDRESS.get()}"
         body = await _json(request)
         # The request may be a retry of one that the last node has carried out before a failover.
         if body.get("server", self._server_id) != self._server_id:
             return _error(409, "another server answers now; check whether this was done before you retry")
         try:
-            task = self._actions.start(body, user.role, by)
+            task = self._tasks.start(body, user.role, by)
         except NotAllowed as error:
             return _error(403, str(error))
-        except InvalidAction as error:
+        except InvalidTask as error:
             return _error(400, str(error))
         return web.json_response(to_json_data(task))
 

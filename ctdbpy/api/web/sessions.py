@@ -6,7 +6,7 @@ key, and sends it in a header that other pages cannot set. Browsers send a cooki
 on the loopback a program of another user may see it. It does not see the key.
 
 The cookie says who has logged in, and until when. The key is the cookie's signature. So no server stores a
-session, and the session of a grant goes on when another node takes over the public address.
+session, and the session of a login goes on when another node takes over the public address.
 """
 
 from __future__ import annotations
@@ -29,11 +29,11 @@ LOGOUTS_MAX: Final = 10_000
 
 @dataclass(frozen=True, slots=True)
 class WebUser:
-    """The name and role of a logged-in user. grant_id: "" after a login with one of root's links."""
+    """The name and role of a logged-in user. login_id: "" if one of root's links was used."""
 
     name: str
     role: Role
-    grant_id: str = ""
+    login_id: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,18 +49,18 @@ class Sessions:
     """Makes and checks sessions. Times are those of the wall clock, which the nodes share.
 
     Args:
-        cluster_secret: Returns the secret of all nodes, if this one has it. It signs the sessions of grants.
+        cluster_secret: Returns the secret of all nodes, if this one has it. It signs the sessions of logins.
             Those of links end with this process.
-        is_granted: Whether the grant with this id is still valid.
+        is_login_valid: Whether the login with this id is still valid.
     """
 
     def __init__(
         self,
         cluster_secret: Callable[[], bytes | None] = lambda: None,
-        is_granted: Callable[[str], bool] = lambda _grant_id: False,
+        is_login_valid: Callable[[str], bool] = lambda _login_id: False,
     ) -> None:
         self._cluster_secret = cluster_secret
-        self._is_granted = is_granted
+        self._is_login_valid = is_login_valid
         self._own_secret = secrets.token_bytes(32)
         #: The keys of sessions that have logged out here, the oldest first.
         self._ended: dict[str, None] = {}
@@ -71,12 +71,12 @@ class Sessions:
         fields = {
             "name": user.name,
             "role": user.role.name,
-            "grant": user.grant_id,
+            "grant": user.login_id,
             "expires_s": now_s + SESSION_LIFETIME_S,
             "nonce": secrets.token_urlsafe(32),
         }
         cookie = base64.urlsafe_b64encode(json.dumps(fields).encode()).decode().rstrip("=")
-        secret = self._cluster_secret() if user.grant_id else None
+        secret = self._cluster_secret() if user.login_id else None
         return WebSession(user, cookie, _sign(secret or self._own_secret, cookie))
 
     def find(self, cookie: str, key: str, now_s: float) -> WebSession | None:
@@ -88,7 +88,7 @@ class Sessions:
             return None
         fields = json.loads(base64.urlsafe_b64decode(f"{cookie}=="))
         user = WebUser(fields["name"], Role[fields["role"]], fields["grant"])
-        is_valid = self._is_granted(user.grant_id) if user.grant_id else is_own
+        is_valid = self._is_login_valid(user.login_id) if user.login_id else is_own
         return WebSession(user, cookie, key) if is_valid and now_s < fields["expires_s"] else None
 
     def end(self, session: WebSession) -> None:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""`ctdbctl api`: manage grants. A grant gives a named user a role in the network API."""
+"""`ctdbctl api`: manage logins. A login gives a named user a role in the network API."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from pathlib import Path
 import click
 
 from ctdbpy.admin.commands.definition import Role
-from ctdbpy.admin.logins import grants
+from ctdbpy.admin.logins import issuer
 from ctdbpy.admin.logins.replica import Replica, update_replica
 from ctdbpy.admin.remote.credentials import Credentials
 from ctdbpy.cli.ctdbctl.framework.commands import Answer, group, prints_result, yes_option
@@ -21,7 +21,7 @@ from ctdbpy.cli.ctdbctl.framework.session import Session, print_note
 from ctdbpy.config.paths import Paths
 from ctdbpy.errors import ClientError
 from ctdbpy.servers.api.api_database import read_local_copy
-from ctdbpy.servers.api.records import parse_ca, parse_grants
+from ctdbpy.servers.api.records import parse_ca, parse_logins
 from ctdbpy.wire.text import printable
 
 api = group("Who may use the cluster's API over the network.")
@@ -55,9 +55,9 @@ def grant(session: Session, name: str, role: str, days: int, token: bool, output
     if output is None and _is_unrelated_file(file):
         session.confirm(f"'{file}' will be overwritten, and it holds no credentials for the API")
     with session.cluster() as cluster:
-        new_grant, credentials = grants.grant(cluster, name, Role[role.upper()], days, with_token=token)
-    audit(f"granted role {role} to '{name}' until {new_grant.ends_at}")
-    comment = f"API of a ctdbpy cluster: {name}, role {role}, until {new_grant.ends_at}"
+        new_login, credentials = issuer.add_login(cluster, name, Role[role.upper()], days, with_token=token)
+    audit(f"granted role {role} to '{name}' until {new_login.ends_at}")
+    comment = f"API of a ctdbpy cluster: {name}, role {role}, until {new_login.ends_at}"
     try:
         # Create the file with mode 0600, so that other users can never read it.
         with open(
@@ -70,7 +70,7 @@ def grant(session: Session, name: str, role: str, days: int, token: bool, output
             f"cannot write '{file}': {error.strerror}; the grant is active, so revoke it"
         ) from error
     session.done(
-        f"{name} may {role} until {new_grant.ends_at}; the credentials are in {file}", file=str(file)
+        f"{name} may {role} until {new_login.ends_at}; the credentials are in {file}", file=str(file)
     )
     if token and sys.stderr.isatty():
         print_note("for the web UI, browsers import the output of 'ctdbctl api browser-ca', not this file")
@@ -93,7 +93,7 @@ def list_(session: Session) -> Answer:
             "ends_at": each.ends_at,
             "expired": each.is_over,
         }
-        for each in parse_grants(replica.records)
+        for each in parse_logins(replica.records)
     ]
     if not rows and not session.as_json and sys.stdout.isatty():
         click.echo("nobody may use the API over the network", err=True)
@@ -108,7 +108,7 @@ def revoke(session: Session, name: str) -> None:
     """Revoke all grants of NAME. This takes effect within two seconds on all nodes that have a quorum."""
     session.confirm(f"{name} can no longer use the API")
     with session.cluster() as cluster:
-        count = grants.revoke(cluster, name)
+        count = issuer.revoke(cluster, name)
     audit(f"revoked the grants of '{name}'")
     session.done(f"{name} can no longer use the API ({count} grant{'s' if count > 1 else ''} ended)")
 
@@ -130,10 +130,10 @@ def browser_ca(session: Session, names: tuple[str, ...], renew: bool) -> None:
             if ca is not None:
                 session.confirm("the CA for browsers will be replaced, and they have to import the new one")
             if renew or not names:
-                names += tuple(grants.cluster_names(cluster))
-            ca = grants.create_browser_ca(cluster, names)
+                names += tuple(issuer.cluster_names(cluster))
+            ca = issuer.create_browser_ca(cluster, names)
             audit(f"created a CA for browsers, for {', '.join(names)}")
-    valid_for = [str(each) for each in grants.permitted_names(ca)]
+    valid_for = [str(each) for each in issuer.permitted_names(ca)]
     if not session.as_json:
         print_note(f"this CA can sign only for {', '.join(valid_for)}")
     answer = {"valid_for": valid_for, "certificate": ca.certificate}
@@ -151,7 +151,7 @@ def _is_unrelated_file(file: Path) -> bool:
 def audit(text: str) -> None:
     """Append a line to this node's audit log, whether or not ctdbpy-api runs."""
     paths = Paths.from_environment(os.environ)
-    path = paths.var / "api-audit.log" if paths.test_mode else grants.AUDIT_LOG
+    path = paths.var / "api-audit.log" if paths.test_mode else issuer.AUDIT_LOG
     now = datetime.now().astimezone().strftime("%Y-%m-%d %H:%M:%S,%f")[:-3]
     line = printable(f"{now} {os.environ.get('SUDO_USER') or getpass.getuser()} with ctdbctl: {text}")
     try:

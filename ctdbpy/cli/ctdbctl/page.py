@@ -95,18 +95,18 @@ def _open(session: Session, role: str, port: int | None) -> None:
                 "and they have to import the new one"
             )
         name = f"page-{_user_name()}"
-        login = network_port.open_port(cluster, opening, name, Role[role.upper()], port)
-        audit(f"opened port {login.port}, and granted role {role} to '{name}' until {login.grant.ends_at}")
-        results = network_port.wait_until_open(cluster, login.port)
-    urls = [network_port.format_url(host, login.port) for host in opening.hosts]
+        opened = network_port.open_port(cluster, opening, name, Role[role.upper()], port)
+        audit(f"opened port {opened.port}, and granted role {role} to '{name}' until {opened.login.ends_at}")
+        results = network_port.wait_until_open(cluster, opened.port)
+    urls = [network_port.format_url(host, opened.port) for host in opening.hosts]
     answer = {
         "address": urls[0],
         "addresses": urls,
-        "port": login.port,
-        "token": login.token,
+        "port": opened.port,
+        "token": opened.token,
         "grant": name,
         "role": role,
-        "ends_at": login.grant.ends_at,
+        "ends_at": opened.login.ends_at,
         "open_on": list(results.confirmed),
     }
     # Also after a failure: the setting is stored, and the token cannot be shown again.

@@ -13,7 +13,7 @@ from ctdbpy.core.procedures import PendingRequests, Promise
 from ctdbpy.core.state import ALIVE, State
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.extensions import TrialStep
-from ctdbpy.wire.structures import ConfigurationAction, ConfigurationReport, ConfigurationRequest
+from ctdbpy.wire.structures import ConfigurationOperation, ConfigurationReport, ConfigurationRequest
 
 
 class ConfigurationDrift:
@@ -63,7 +63,7 @@ class ConfigurationDrift:
         state.emit(
             InspectConfiguration(
                 request_id,
-                ConfigurationAction(request.action),
+                ConfigurationOperation(request.operation),
                 request.text,
                 nodes,
                 addresses,
@@ -82,7 +82,7 @@ class ConfigurationDrift:
     async def apply_step(self, step: TrialStep) -> tuple[str, bool]:
         """Apply a commit-confirm step. Returns an error or "", and whether a file was restored."""
         result = await self.inspect(
-            ConfigurationRequest(ConfigurationAction.READ), (), is_trusted=True, step=step
+            ConfigurationRequest(ConfigurationOperation.READ), (), is_trusted=True, step=step
         )
         return ConfigurationReport.unpack(result.report).problems.strip(), result.names is not None
 

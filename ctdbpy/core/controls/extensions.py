@@ -14,7 +14,7 @@ from ctdbpy.wire.constants import UNKNOWN_PNN, NodeFlag
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.extensions import ACTION_BYTES_MAX, ACTION_FAILED, CONNECTIONS_NAMED_MAX
 from ctdbpy.wire.structures import (
-    ConfigurationAction,
+    ConfigurationOperation,
     ConfigurationRequest,
     DbGeneration,
     DbGenerations,
@@ -126,14 +126,14 @@ async def _configure(
     components: Components, request: ControlRequest, args: ConfigurationRequest
 ) -> ControlReply:
     try:
-        action = ConfigurationAction(args.action)
+        operation = ConfigurationOperation(args.operation)
     except ValueError:
-        return refuse(f"there is no action {args.action} on a configuration")
-    if action is ConfigurationAction.STORE:
+        return refuse(f"there is no action {args.operation} on a configuration")
+    if operation is ConfigurationOperation.STORE:
         requester = components.flag_reasons.pop_attribution(request)
         components.state.log(LogLevel.NOTICE, f"a new cluster file is to be stored here: {requester}")
     is_trusted = _is_trusted(components, request)
-    if action is ConfigurationAction.RESTORE and not is_trusted:
+    if operation is ConfigurationOperation.RESTORE and not is_trusted:
         return refuse("a node restores no files for a request over a plain link")
     result = await components.configuration.inspect(
         args, _public_addresses(components), is_trusted=is_trusted

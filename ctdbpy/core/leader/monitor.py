@@ -187,7 +187,7 @@ class ClusterMonitor:
         next_poll_s = state.now_s + self._interval_s
         if (nodes := await self._collect_views()) is not None:
             next_poll_s = (
-                await self._execute(recovery_triggers.next_action(self._cluster_view(nodes)), nodes)
+                await self._execute(recovery_triggers.next_decision(self._cluster_view(nodes)), nodes)
                 + state.now_s
             )
         self._poll_procedure = None
@@ -224,9 +224,9 @@ class ClusterMonitor:
             knows_members=state.has_majority or bool(state.membership.trusted_generations),
         )
 
-    async def _execute(self, action: recovery_triggers.Action, nodes: tuple[NodeView, ...]) -> float:
-        """Execute the action. Returns the seconds until the next poll."""
-        match action:
+    async def _execute(self, decision: recovery_triggers.Decision, nodes: tuple[NodeView, ...]) -> float:
+        """Execute the decision. Returns the seconds until the next poll."""
+        match decision:
             case recovery_triggers.Idle():
                 return self._interval_s
             case recovery_triggers.RetryAfter(seconds):

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""What the leader does next: a pure function from its view of the cluster to one action.
+"""What the leader does next: a pure function from its view of the cluster to one decision.
 
-`leader.monitor` collects the view and executes the action.
+`leader.monitor` collects the view and executes the decision.
 
 Source: docs/internals/membership.md; docs/reference 7.9, steps 15 to 22.
 """
@@ -42,7 +42,7 @@ class NodeView:
 
 @dataclass(frozen=True, slots=True)
 class ClusterView:
-    """All that the leader's next action depends on."""
+    """All that the leader's next decision depends on."""
 
     leader: int
     #: The connected nodes of the main site, the leader included.
@@ -119,11 +119,11 @@ class Recover:
     lmasters: tuple[int, ...]
 
 
-Action = Idle | RetryAfter | BanFlapping | StopRemoteNodes | FenceNodes | ReclaimRecords | Recover
+Decision = Idle | RetryAfter | BanFlapping | StopRemoteNodes | FenceNodes | ReclaimRecords | Recover
 
 
-def next_action(view: ClusterView) -> Action:
-    """The leader's next action. Each rule applies only if none above it does."""
+def next_decision(view: ClusterView) -> Decision:
+    """The leader's next decision. Each rule applies only if none above it does."""
     if view.flapping:
         # First, because a recovery would interrupt all other nodes for these.
         return BanFlapping(view.flapping)

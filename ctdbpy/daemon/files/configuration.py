@@ -39,7 +39,7 @@ from ctdbpy.errors import ConfigError
 from ctdbpy.host.files.atomic import replace_file
 from ctdbpy.host.ip.addresses import primary_name
 from ctdbpy.wire import extensions
-from ctdbpy.wire.extensions import ConfigurationAction, ConfigurationReport, TrialStep
+from ctdbpy.wire.extensions import ConfigurationOperation, ConfigurationReport, TrialStep
 from ctdbpy.wire.link_security import LinkSecurity, LinkStates
 
 ScriptOptions = Mapping[str, Mapping[str, str]]
@@ -160,7 +160,7 @@ class ConfigurationFiles:
 
     def inspect(self, request: effects.InspectConfiguration) -> ConfigurationReport:
         """Report how the node would run with its files or with the given text. Store the text if asked."""
-        if request.action is ConfigurationAction.LIST_HOSTS:
+        if request.operation is ConfigurationOperation.LIST_HOSTS:
             return ConfigurationReport(_wall_us(), running=_truncate(format_facts(self._address_hosts())))
         effective = replace(
             self.running,
@@ -196,7 +196,7 @@ class ConfigurationFiles:
                 *configuration_errors(loaded),
                 *static_address_conflicts(loaded, {each.address for each in request.public_addresses}),
             ]
-            if not problems and not errors and request.action is ConfigurationAction.STORE:
+            if not problems and not errors and request.operation is ConfigurationOperation.STORE:
                 with self._store_lock:
                     problems += self._refusal_reasons(request, loaded)
                     if not problems:
@@ -291,7 +291,7 @@ class ConfigurationFiles:
             return ()
 
     def _load_candidate(self, request: effects.InspectConfiguration) -> Configuration:
-        if request.action is ConfigurationAction.READ:
+        if request.operation is ConfigurationOperation.READ:
             return load_stored(self.paths, self.pnn)
         try:
             data = request.text.encode()

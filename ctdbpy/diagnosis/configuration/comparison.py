@@ -28,7 +28,7 @@ from ctdbpy.wire.controls import Control, decode_reply
 from ctdbpy.wire.extensions import (
     GIVEN_FILE,
     TROUBLE,
-    ConfigurationAction,
+    ConfigurationOperation,
     ConfigurationReport,
     ConfigurationRequest,
     ReasonReport,
@@ -59,7 +59,9 @@ def check_nodes(
 
     file: Its name for messages. known: Errors that were reported already.
     """
-    request = ConfigurationRequest(ConfigurationAction.CHECK if text else ConfigurationAction.READ, text)
+    request = ConfigurationRequest(
+        ConfigurationOperation.CHECK if text else ConfigurationOperation.READ, text
+    )
     nodes = Cluster(connection).nodes()
     began_us = time.time_ns() // 1000
     reports, findings = request_reports(connection, request, connected(nodes))

@@ -31,7 +31,7 @@ from ctdbpy.wire.controls import Control
 from ctdbpy.wire.databases import DbIdMap
 from ctdbpy.wire.extensions import (
     SUSPENDED,
-    ConfigurationAction,
+    ConfigurationOperation,
     ConfigurationRequest,
     Placements,
     ReasonReport,
@@ -269,6 +269,6 @@ def _interfaces(
 
 def _is_failover_disabled(connection: Connection) -> bool:
     """True if other software moves the cluster's public addresses ([failover] disabled)."""
-    report = connection.try_ask(Control.CONFIGURE, ConfigurationRequest(ConfigurationAction.READ))
+    report = connection.try_ask(Control.CONFIGURE, ConfigurationRequest(ConfigurationOperation.READ))
     # `config.facts` would import all of the configuration's code, a third of the time of `ctdbctl status`.
     return report is not None and "[failover] disabled = true" in report.running.split("\n")

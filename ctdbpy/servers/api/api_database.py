@@ -14,7 +14,7 @@ from ctdbpy.runtime.node import Node
 from ctdbpy.wire.records import SEQNUM_KEY
 
 DATABASE: Final = "ctdbpy_api.tdb"
-GRANT_PREFIX: Final = b"grant/"
+LOGIN_PREFIX: Final = b"grant/"
 PORT_KEY: Final = b"port"
 
 
@@ -23,7 +23,7 @@ class PortSetting:
     """What `ctdbctl page --open` has stored.
 
     port: All nodes serve the web UI and the API on it; 0 if it is closed.
-    logins: The keys of the grants that end when it is closed.
+    logins: The keys of the logins that end when it is closed.
     """
 
     port: int = 0
@@ -48,11 +48,11 @@ def read_local_copy(connection: Connection) -> dict[bytes, bytes]:
     return local_copies.read(connection, DATABASE)
 
 
-def export_grants(node: Node) -> dict[str, str]:
-    """The grants, the port's setting and the sequence number, in hexadecimal. They contain no secret."""
+def export_logins(node: Node) -> dict[str, str]:
+    """The logins, the port's setting and the sequence number, in hexadecimal. They contain no secret."""
     with node.connect() as connection:
         return {
             key.hex(): value.hex()
             for key, value in read_local_copy(connection).items()
-            if key in (SEQNUM_KEY, PORT_KEY) or key.startswith(GRANT_PREFIX)
+            if key in (SEQNUM_KEY, PORT_KEY) or key.startswith(LOGIN_PREFIX)
         }

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Finds the API's grants and certificates that end soon."""
+"""Finds the API's logins and certificates that end soon."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from cryptography import x509
 from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Condition
 from ctdbpy.servers.api.api_database import DATABASE
-from ctdbpy.servers.api.records import parse_ca, parse_grants
+from ctdbpy.servers.api.records import parse_ca, parse_logins
 
 _NOTICE: Final = timedelta(days=30)
 
@@ -24,13 +24,13 @@ def find_expiring(
     records: Mapping[bytes, bytes], files: Iterable[Path], now: datetime
 ) -> Iterator[Condition]:
     """records: those of the API's database. files: certificates of the site's own."""
-    for grant in {
-        each.name: each for each in sorted(parse_grants(records), key=lambda e: e.ends_at)
+    for login in {
+        each.name: each for each in sorted(parse_logins(records), key=lambda e: e.ends_at)
     }.values():
-        made, end = map(datetime.fromisoformat, (grant.made_at, grant.ends_at))
-        # A shorter grant is meant to end.
+        made, end = map(datetime.fromisoformat, (login.made_at, login.ends_at))
+        # A shorter login is meant to end.
         if made < end - _NOTICE <= now < end:
-            yield codes.GRANT_EXPIRING(name=grant.name, date=end.date())
+            yield codes.GRANT_EXPIRING(name=login.name, date=end.date())
     certificates = []
     if ca := parse_ca(records):
         fix = f"run 'ctdbctl db wipe {DATABASE}', restart ctdbpy-api on all nodes, and grant all roles again"

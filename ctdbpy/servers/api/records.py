@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Final
 
-from ctdbpy.servers.api.api_database import GRANT_PREFIX
+from ctdbpy.servers.api.api_database import LOGIN_PREFIX
 
 CA_KEY: Final = b"authority"
 BROWSER_CA_KEY: Final = b"browser-ca"
@@ -17,7 +17,7 @@ SHARED_CERTIFICATE_KEY: Final = b"browser-certificate"
 
 
 @dataclass(frozen=True, slots=True)
-class Grant:
+class Login:
     """A role for the holder of a certificate or token.
 
     mark: The serial number of the certificate, or the hash of the token.
@@ -62,9 +62,9 @@ class SharedCertificate:
         return is_valid and set(hosts) <= set(self.hosts)
 
 
-def parse_grants(records: Mapping[bytes, bytes]) -> tuple[Grant, ...]:
-    """The grants among the database's records, sorted by name."""
-    found = (Grant(**json.loads(value)) for key, value in records.items() if key.startswith(GRANT_PREFIX))
+def parse_logins(records: Mapping[bytes, bytes]) -> tuple[Login, ...]:
+    """The logins among the database's records, sorted by name."""
+    found = (Login(**json.loads(value)) for key, value in records.items() if key.startswith(LOGIN_PREFIX))
     return tuple(sorted(found, key=lambda each: each.name))
 
 

@@ -28,5 +28,5 @@ KEEP_API_RUNNING: Final = Job(
     retry_max_s=120,
 )
 
-EXPORT_LOGINS: Final = Action("api.grants", lambda: api_database.export_grants, needs_trust=False)
+EXPORT_LOGINS: Final = Action("api.grants", lambda: api_database.export_logins, needs_trust=False)
 LIST_ENDPOINTS: Final = Action("api_server.endpoints", lambda: api_server.endpoints, needs_trust=False)

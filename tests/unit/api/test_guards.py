@@ -20,7 +20,7 @@ import pytest
 
 from ctdbpy.admin.commands import addresses, cluster, databases, domain, exports, fences, nodes, shares
 from ctdbpy.admin.commands.definition import Role
-from ctdbpy.admin.logins import grants
+from ctdbpy.admin.logins import issuer
 from ctdbpy.admin.remote.channels import tls_settings
 from ctdbpy.admin.remote.messages import PATHS, decode_arguments, encode_request, new_message, request_class
 from ctdbpy.api.client import Client, Credentials
@@ -73,7 +73,7 @@ def peak_mb(api):
 def browser_ca(api):
     assert not browser_trusts(api, api.authority().certificate)
     with api.daemon.connect() as connection:
-        ca = grants.create_browser_ca(Cluster(connection), ["127.0.0.1", "localhost", "storage"]).certificate
+        ca = issuer.create_browser_ca(Cluster(connection), ["127.0.0.1", "localhost", "storage"]).certificate
     wait_until(lambda: browser_trusts(api, ca), "the API uses the new CA")
     return ca
 
@@ -235,7 +235,7 @@ def test_an_omitted_node_is_confirmed_off_only_if_node_0_alone_is_lost(make, cou
 def test_the_logs_have_all_arguments_and_refusals_but_no_trace_of_a_password(api):
     arguments = {"realm": "no realm " * 50, "name": "nas", "user": "anna", "password": "Secret1"}
     join = encode_request(domain.join, arguments, "join").SerializeToString()
-    get = encode_request(databases.get, {"database": grants.DATABASE}).SerializeToString()
+    get = encode_request(databases.get, {"database": issuer.DATABASE}).SerializeToString()
     with grpc.insecure_channel(api.unix) as channel:
         for command, request in ((domain.join, join), (databases.get, get)):
             assert channel.unary_unary(PATHS[command]).future(request, timeout=LIMIT_S).exception()
@@ -258,7 +258,7 @@ def test_the_grants_are_read_after_a_commit_has_ended(api):
     locked_twice = mock.patch("fcntl.lockf", side_effect=[BlockingIOError, BlockingIOError, None] * 2)
     with api.daemon.connect() as connection, locked_twice:
         for _ in range(2):
-            assert "patient" in [each.name for each in grants.find_grants(Cluster(connection))]
+            assert "patient" in [each.name for each in issuer.find_logins(Cluster(connection))]
 
 
 @pytest.mark.release
@@ -271,7 +271,7 @@ def test_notes_on_stderr_are_escaped(capsys):
 def test_the_ca_for_browsers_signs_for_no_other_site_and_credentials_keep_working(tmp_path, capfd):
     def is_valid_for(ca, host):
         (tmp_path / "ca.pem").write_text(ca.certificate)
-        leaf, _ = grants.issue_certificate(ca, "leaf", TOMORROW, for_server=True, hosts=[host])
+        leaf, _ = issuer.issue_certificate(ca, "leaf", TOMORROW, for_server=True, hosts=[host])
         verify = ["openssl", "verify", "-CAfile", tmp_path / "ca.pem"]
         return subprocess.run(verify, input=leaf.encode(), capture_output=True).returncode == 0
 
@@ -291,10 +291,10 @@ def test_the_ca_for_browsers_signs_for_no_other_site_and_credentials_keep_workin
             ("NAS.example.org.", "nas.example.org"),
             ("127.0.0.0/24", "127.0.0.1"),
         ):
-            ca = grants.create_browser_ca(Cluster(connection), [name])
+            ca = issuer.create_browser_ca(Cluster(connection), [name])
             assert [host for host in hosts if is_valid_for(ca, host)] == [valid]
         with pytest.raises(InvalidArgument):
-            grants.create_browser_ca(Cluster(connection), ["https://nas"])
+            issuer.create_browser_ca(Cluster(connection), ["https://nas"])
         assert main(["--socket", str(api.daemon.socket), "api", "browser-ca"]) == 0
         assert capfd.readouterr().out == ca.certificate
         wait_until(lambda: browser_trusts(api, ca.certificate), "the API uses the new CA")
@@ -307,8 +307,8 @@ def test_browsers_get_the_sites_certificate_also_after_a_renewal(tmp_path):
     file = tmp_path / "site.pem"
 
     def renew():
-        ca = grants._create_ca()
-        pair = grants.issue_certificate(ca, "nas", TOMORROW, for_server=True, hosts=["127.0.0.1"])
+        ca = issuer._create_ca()
+        pair = issuer.issue_certificate(ca, "nas", TOMORROW, for_server=True, hosts=["127.0.0.1"])
         file.write_text("".join(pair), encoding="utf-8-sig", newline="\r\n")
         return ca.certificate
 

@@ -13,7 +13,7 @@ from types import SimpleNamespace
 import pytest
 
 from ctdbpy.admin.commands.addresses import Address, AddressList
-from ctdbpy.admin.logins import grants, network_port
+from ctdbpy.admin.logins import issuer, network_port
 from ctdbpy.admin.logins.replica import Replica
 from ctdbpy.api.network_port import NO_DAEMON_LIMIT_S, wanted_port
 from ctdbpy.api.web.server import KEY_HEADER
@@ -65,15 +65,15 @@ def test_a_later_release_may_add_fields_to_the_setting():
 
 
 def test_the_shared_certificate_serves_only_its_ca_its_hosts_and_its_time():
-    ca, records = grants.constrained_ca(["nas.test", "192.0.2.0/24", "2001:db8::1"]), {}
-    grants.store_shared_certificate(SimpleNamespace(store=records.__setitem__), ca, ["192.0.2.7"])
+    ca, records = issuer.constrained_ca(["nas.test", "192.0.2.0/24", "2001:db8::1"]), {}
+    issuer.store_shared_certificate(SimpleNamespace(store=records.__setitem__), ca, ["192.0.2.7"])
     shared, now = parse_shared_certificate(records), datetime.now(UTC)
-    assert shared.is_usable(ca, grants.browser_hosts(ca, ["n0"], "192.0.2.7"), now + timedelta(days=366))
-    assert not shared.is_usable(ca, grants.browser_hosts(ca, ["n0"], "192.0.2.8"), now)
+    assert shared.is_usable(ca, issuer.browser_hosts(ca, ["n0"], "192.0.2.7"), now + timedelta(days=366))
+    assert not shared.is_usable(ca, issuer.browser_hosts(ca, ["n0"], "192.0.2.8"), now)
     assert not shared.is_usable(ca, ["nas.test"], now + timedelta(days=400))
-    assert not shared.is_usable(grants.constrained_ca(["nas.test"]), ["nas.test"], now)
+    assert not shared.is_usable(issuer.constrained_ca(["nas.test"]), ["nas.test"], now)
     hosts = ("nas.test", "www.nas.test", "192.0.2.9", "192.0.3.9", "2001:db8::1")
-    assert [grants.can_sign_for(ca, each) for each in hosts] == [True, False, True, False, True]
+    assert [issuer.can_sign_for(ca, each) for each in hosts] == [True, False, True, False, True]
 
 
 def test_an_ipv6_address_is_printed_in_brackets():
@@ -143,7 +143,7 @@ def page(monkeypatch, capfd):
     """Runs `ctdbctl page` in a cluster whose public address is the loopback's."""
     monkeypatch.setenv("CTDB_TEST_MODE", "1")
     monkeypatch.setattr(network_port.addresses, "list_", lambda _: AddressList((Address("127.0.0.1", 0),)))
-    monkeypatch.setattr(grants, "cluster_names", lambda *_arguments: ["127.0.0.1"])
+    monkeypatch.setattr(issuer, "cluster_names", lambda *_arguments: ["127.0.0.1"])
 
     def run(api, words, code=0):
         # The real action would have an agent start a server, but the test has started one.
@@ -198,7 +198,7 @@ def test_a_port_is_opened_used_and_closed(tmp_path, page, has_listen):
             assert post(api, ca, "/verdict", "{}", **session)[0] == 401
             assert post(api, ca, "/login", json.dumps({"token": other.token}))[0] == 200
         with api.daemon.connect() as connection:
-            assert [each.name for each in grants.find_grants(Cluster(connection))] == ["other"]
+            assert [each.name for each in issuer.find_logins(Cluster(connection))] == ["other"]
 
 
 @pytest.mark.release
@@ -206,7 +206,7 @@ def test_a_ca_for_other_names_is_replaced_only_after_a_confirmation(tmp_path, pa
     monkeypatch.setattr(api_server, "START_TIMEOUT_S", 0)
     with running_api(tmp_path, listens_at_once=False) as api:
         with api.daemon.connect() as connection:
-            old = grants.create_browser_ca(Cluster(connection), ["nas.test"])
+            old = issuer.create_browser_ca(Cluster(connection), ["nas.test"])
         assert "will be replaced" in page(api, f"--open --port {api.port}", code=1)["error"]
         assert browser_ca(api) == old.certificate and not is_open(api)
 
@@ -216,7 +216,7 @@ def test_a_ca_for_other_names_is_replaced_only_after_a_confirmation(tmp_path, pa
             wait_until(lambda: "retrying" in (tmp_path / "stderr").read_text(), "the server has tried")
         wait_until(lambda: is_open(api), "the server listens")
         new = CertificateAuthority(browser_ca(api), "")
-        assert set(map(str, grants.permitted_names(new))) == {"nas.test", "127.0.0.1/32"}
+        assert set(map(str, issuer.permitted_names(new))) == {"nas.test", "127.0.0.1/32"}
 
 
 @pytest.mark.long

@@ -27,7 +27,7 @@ from ctdbpy.admin.commands.databases import Record
 from ctdbpy.admin.commands.definition import Role
 from ctdbpy.admin.commands.scripts import EventRun, ScriptRun
 from ctdbpy.admin.commands.table import ROLES
-from ctdbpy.admin.logins import grants
+from ctdbpy.admin.logins import issuer
 from ctdbpy.admin.remote.channels import start_position
 from ctdbpy.admin.remote.messages import (
     PATHS,
@@ -65,11 +65,11 @@ class Api:
 
     def credentials(self, name: str, role: Role, *, with_token: bool = False, days: int = 1) -> Credentials:
         with self.daemon.connect() as connection:
-            return grants.grant(Cluster(connection), name, role, days, with_token=with_token)[1]
+            return issuer.add_login(Cluster(connection), name, role, days, with_token=with_token)[1]
 
     def authority(self) -> CertificateAuthority:
         with self.daemon.connect() as connection:
-            return grants.get_or_create_ca(Cluster(connection))
+            return issuer.get_or_create_ca(Cluster(connection))
 
 
 @pytest.fixture(scope="module")
@@ -156,17 +156,17 @@ def test_who_has_no_valid_credentials_is_told_why_and_nothing_else(api: Api) -> 
     assert "was revoked" in refusal(api, Credentials(authority.certificate, token="wrong")).reason
     tomorrow = datetime.now(UTC) + timedelta(days=1)
     stranger = Credentials(
-        authority.certificate, *grants.issue_certificate(grants._create_ca(), "stranger", tomorrow)
+        authority.certificate, *issuer.issue_certificate(issuer._create_ca(), "stranger", tomorrow)
     )
     assert "it is of another cluster" in refusal(api, stranger).reason
     expired = Credentials(
         authority.certificate,
-        *grants.issue_certificate(authority, "late", datetime.now(UTC) - timedelta(minutes=1)),
+        *issuer.issue_certificate(authority, "late", datetime.now(UTC) - timedelta(minutes=1)),
     )
     assert "it has expired" in refusal(api, expired).reason
     # Signed by the authority, but never granted.
     ungranted = Credentials(
-        authority.certificate, *grants.issue_certificate(authority, "ungranted", tomorrow)
+        authority.certificate, *issuer.issue_certificate(authority, "ungranted", tomorrow)
     )
     assert "was revoked" in refusal(api, ungranted).reason
 
@@ -176,7 +176,7 @@ def test_a_revoked_grant_ends_soon_also_for_open_connections(api: Api) -> None:
     with Client(api.host, credentials=api.credentials("guest", Role.VIEW)) as client:
         assert client.cluster.leader().leader == 0
         with api.daemon.connect() as connection:
-            assert grants.revoke(Cluster(connection), "guest") == 1
+            assert issuer.revoke(Cluster(connection), "guest") == 1
 
         def is_refused() -> bool:
             try:
@@ -226,7 +226,7 @@ def test_records_are_stored_found_and_traversed(api: Api) -> None:
             with pytest.raises(ApiError):
                 client.databases.get(database=name, key=b"authority")
         with pytest.raises(ApiError, match="over the API"):
-            list(client.traverse(grants.DATABASE))
+            list(client.traverse(issuer.DATABASE))
 
 
 def test_events_are_told_again_after_a_position(api: Api) -> None:

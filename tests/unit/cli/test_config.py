@@ -24,7 +24,7 @@ from ctdbpy.config.schema.cluster_file import ClusterNode
 from ctdbpy.config.yaml.reader import read_cluster
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.structures import (
-    ConfigurationAction,
+    ConfigurationOperation,
     ConfigurationReport,
     ConfigurationRequest,
     NodeMap,
@@ -470,11 +470,11 @@ def test_of_two_simultaneous_applies_one_is_refused(make: Cluster, config: Confi
 
         def store(number: int, replaces: str) -> str:
             text = f"{mine}tunables: {{MonitorInterval: {number}}}\n"
-            request = ConfigurationRequest(ConfigurationAction.STORE, text, replaces)
+            request = ConfigurationRequest(ConfigurationOperation.STORE, text, replaces)
             report: ConfigurationReport = connection.ask(Control.CONFIGURE, request)
             return report.problems
 
-        request = ConfigurationRequest(ConfigurationAction.READ)
+        request = ConfigurationRequest(ConfigurationOperation.READ)
         found = parse_facts(connection.ask(Control.CONFIGURE, request).found)["configuration"]
         assert store(41, found) == ""
         assert "another file has been kept here meanwhile" in store(42, found)

@@ -14,7 +14,7 @@ import pytest
 from ctdbpy.cli.ctdbctl.framework import fields
 from ctdbpy.errors import ClientError
 from ctdbpy.wire.controls import Control
-from ctdbpy.wire.structures import ConfigurationAction, ConfigurationRequest
+from ctdbpy.wire.structures import ConfigurationOperation, ConfigurationRequest
 from ctdbpy.wire.text import with_node_names
 from tests.unit.cli.conftest import Run
 from tests.unit.daemon.conftest import LIMIT_S, PATIENT_NODE, Cluster, Daemon, wait_until
@@ -118,7 +118,7 @@ def test_a_node_can_be_named_in_commands(run: Run, make: Cluster) -> None:
     # New names count at once.
     text = (first.base / "cluster.yaml").read_text().replace("beta", "delta")
     with first.connect() as connection:
-        report = connection.ask(Control.CONFIGURE, ConfigurationRequest(ConfigurationAction.STORE, text))
+        report = connection.ask(Control.CONFIGURE, ConfigurationRequest(ConfigurationOperation.STORE, text))
         assert report.problems == ""
     assert ask("node", "ping", "delta", "--only", "name") == "delta\n"
 

@@ -8,7 +8,7 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from ctdbpy.admin.logins import grants
+from ctdbpy.admin.logins import issuer
 from ctdbpy.conditions import codes
 from ctdbpy.diagnosis.risk_survey import select_risks
 from ctdbpy.servers.api.expiry import find_expiring
@@ -39,7 +39,7 @@ def test_a_grant_is_named_before_it_ends_unless_it_is_renewed_or_short(periods, 
 
 
 def test_certificates_are_named_in_their_last_month(tmp_path):
-    ca = grants._create_ca()
+    ca = issuer._create_ca()
     (file := tmp_path / "site.pem").write_text(ca.key + ca.certificate)
     records = {b"authority": json.dumps({"certificate": ca.certificate, "key": ca.key}).encode()}
     assert [len(list(find_expiring(records, [file], NOW + timedelta(days)))) for days in (3600, 3630)] == [

@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from ctdbpy.admin.qualify.context import Advice, CheckFailed, Measurement, RunContext, Test
-from ctdbpy.admin.qualify.pool import ActionFailed
+from ctdbpy.admin.qualify.pool import StepFailed
 
 _SMALL_VALUE: Final = "5a" * 2000
 #: The most that Linux allows. Streams of files, such as macOS makes, may be this long with vfs_streams_xattr.
@@ -26,7 +26,7 @@ def check_user_xattrs(context: RunContext) -> Measurement:
     _set_and_verify(context, "user.DOSATTRIB", _SMALL_VALUE)
     try:
         _set_and_verify(context, "user.DosStream.test:$DATA", "5a" * _LARGE_BYTES)
-    except (ActionFailed, CheckFailed):
+    except (StepFailed, CheckFailed):
         return Measurement("small ones only: long streams of vfs_streams_xattr do not fit")
     return Measurement("up to 64 KiB")
 
@@ -35,7 +35,7 @@ def check_ntacl(context: RunContext) -> Measurement:
     """Windows ACLs, where vfs_acl_xattr keeps them by default."""
     try:
         _set_and_verify(context, "security.NTACL", _SMALL_VALUE)
-    except (ActionFailed, CheckFailed) as error:
+    except (StepFailed, CheckFailed) as error:
         raise CheckFailed(str(error), advice={"acl_xattr:security_acl_name": "user.NTACL"}) from None
     return Measurement("kept")
 
@@ -46,7 +46,7 @@ def check_posix_acls(context: RunContext) -> Measurement:
     )
     try:
         _set_and_verify(context, _ACL, value.hex())
-    except (ActionFailed, CheckFailed) as error:
+    except (StepFailed, CheckFailed) as error:
         raise CheckFailed(str(error), advice={"acl_xattr:ignore system acls": "yes"}) from None
     return Measurement("kept")
 
@@ -57,7 +57,7 @@ def _set_and_verify(context: RunContext, name: str, value: str) -> None:
     path = context.create_file(first, "attributes")
     try:
         first.call("set_attribute", path=path, name=name, value=value)
-    except ActionFailed as error:
+    except StepFailed as error:
         if error.errno in (errno.EOPNOTSUPP, errno.EPERM, errno.EINVAL, errno.ENOSPC, errno.E2BIG):
             raise CheckFailed(
                 f"the file system does not accept the attribute '{name}': {os.strerror(error.errno)}"

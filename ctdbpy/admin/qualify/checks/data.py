@@ -7,7 +7,7 @@ import errno
 from typing import Final
 
 from ctdbpy.admin.qualify.context import CheckFailed, Measurement, RunContext, Test
-from ctdbpy.admin.qualify.pool import ActionFailed, Agent
+from ctdbpy.admin.qualify.pool import Agent, StepFailed
 from ctdbpy.admin.qualify.uses import Use
 
 #: A shorter delay comes from the test itself, on a busy node. Caches delay by a second or more.
@@ -26,7 +26,7 @@ def check_mmap(context: RunContext) -> Measurement:
     """The same, through mapped memory."""
     try:
         return _run_counter(context, mapped=True)
-    except ActionFailed as error:
+    except StepFailed as error:
         if error.errno in _MMAP_ERRNOS:
             raise CheckFailed(
                 "the file system refuses shared mappings of files. Samba needs none; other programs may"
@@ -194,7 +194,7 @@ def check_grown(context: RunContext) -> Measurement:
                 each.call("read_open", file=file, size=8, offset=offset) != "new text" for each in readers
             ):
                 problems.append(f"a read of a file that was {name} misses the new data")
-        except ActionFailed as error:
+        except StepFailed as error:
             problems.append(f"a read of a file that was {name} fails ({error})")
     if problems:
         raise CheckFailed(f"after another node has extended it, {'; '.join(problems)}")
@@ -218,10 +218,10 @@ def check_sizes(context: RunContext) -> Measurement:
     return Measurement("right at once")
 
 
-def _poll_readers(context: RunContext, action: str, **args: object) -> list[float | None]:
+def _poll_readers(context: RunContext, step: str, **args: object) -> list[float | None]:
     readers = context.new_agents()[1:]
     found: list[float | None] = context.call_all(
-        readers, action, limit_s=context.pace.timeout_s, timeout_s=context.pace.timeout_s + 10, **args
+        readers, step, limit_s=context.pace.timeout_s, timeout_s=context.pace.timeout_s + 10, **args
     )
     return found
 

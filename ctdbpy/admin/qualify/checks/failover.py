@@ -9,9 +9,9 @@ from collections.abc import Mapping
 from contextlib import suppress
 from typing import Final
 
-from ctdbpy.admin.qualify.actions.isolation import START_DELAY_S
 from ctdbpy.admin.qualify.context import CheckFailed, Measurement, NotTested, RunContext, Test
-from ctdbpy.admin.qualify.pool import REPLY_TIMEOUT_S, ActionFailed, ActionTimeout, Agent, PendingCall
+from ctdbpy.admin.qualify.pool import REPLY_TIMEOUT_S, Agent, PendingCall, StepFailed, StepTimeout
+from ctdbpy.admin.qualify.steps.isolation import START_DELAY_S
 from ctdbpy.errors import ClientError
 
 #: Clients of SMB give up after some time without an answer, often a minute, and users long before.
@@ -67,7 +67,7 @@ def check_isolated_node(context: RunContext) -> Measurement:
     if is_nfs_shared:
         calls[_NFS] = other.submit("nfs_wait", limit_s=context.options.cut_off_s)
     waits = _measure(context, calls, isolated_at_s)
-    with suppress(ActionTimeout):
+    with suppress(StepTimeout):
         other.call("clock")  # If it were killed before its end, it could leave its NFS lock behind.
     return _evaluate(context, waits, has_local_nfs_locks=is_nfs_shared is False)
 
@@ -81,7 +81,7 @@ def _lock_by_nfs(context: RunContext, holder: Agent, other: Agent) -> bool:
         context.call_all([holder, other], "nfs_open", export=export, names=names)
         for agent in (holder, other):
             is_granted = agent.call("nfs_lock", limit_s=_GRACE_S, timeout_s=_GRACE_S + REPLY_TIMEOUT_S)
-    except ActionFailed as error:
+    except StepFailed as error:
         raise NotTested(
             f"{error}; root at 127.0.0.1 has to reach the tested directory by NFSv3 as '{export}'"
         ) from None
@@ -92,10 +92,10 @@ def _lock_by_nfs(context: RunContext, holder: Agent, other: Agent) -> bool:
 def _measure(
     context: RunContext, calls: Mapping[str, PendingCall], isolated_at_s: float
 ) -> dict[str, float | None]:
-    """The seconds from the cut to each answer; None if none came during the cut. Raises ActionFailed."""
+    """The seconds from the cut to each answer; None if none came during the cut. Raises StepFailed."""
     waits: dict[str, float | None] = dict.fromkeys(calls)
     waiting = dict(calls)
-    with suppress(ActionTimeout):
+    with suppress(StepTimeout):
         while waiting:
             context.pool.wait_any(
                 list(waiting.values()),

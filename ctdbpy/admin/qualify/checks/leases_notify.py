@@ -6,7 +6,7 @@ from __future__ import annotations
 from typing import Final
 
 from ctdbpy.admin.qualify.context import CheckFailed, Measurement, RunContext, Test
-from ctdbpy.admin.qualify.pool import ActionFailed
+from ctdbpy.admin.qualify.pool import StepFailed
 
 
 def check_leases(context: RunContext) -> Measurement:
@@ -17,7 +17,7 @@ def check_leases(context: RunContext) -> Measurement:
     try:
         if not first.call("take_lease", file=file):
             raise CheckFailed("the file system has no leases", advice=advice)
-    except ActionFailed as error:
+    except StepFailed as error:
         raise CheckFailed(f"leases do not work: {error}", advice=advice) from None
     broken = first.submit("await_break", file=file, limit_s=context.pace.timeout_s)
     opened = second.submit("open_file", file=file)

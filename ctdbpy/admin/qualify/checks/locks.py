@@ -8,7 +8,7 @@ from typing import Final
 
 from ctdbpy.admin.qualify.checks.lock_overlap import find_overlap
 from ctdbpy.admin.qualify.context import CheckFailed, Measurement, RunContext, Test
-from ctdbpy.admin.qualify.pool import ActionFailed, ActionTimeout
+from ctdbpy.admin.qualify.pool import StepFailed, StepTimeout
 
 #: A lock is held at least this long in a turn, so that two holders at once are noticed.
 _HOLD_S: Final = 0.001
@@ -147,7 +147,7 @@ def check_wakeup(context: RunContext) -> Measurement:
             try:
                 done = context.pool.wait_any(calls, context.pace.timeout_s + 2)
                 done.value()
-            except (ActionFailed, ActionTimeout):
+            except (StepFailed, StepTimeout):
                 raise CheckFailed(
                     f"waiting processes do not get a free lock within {context.pace.timeout_s:g} s"
                 ) from None
@@ -178,7 +178,7 @@ def check_ofd_locks(context: RunContext) -> Measurement:
             if second.call("try_lock", file=file, smbd=is_smbd):
                 raise CheckFailed(f"{second.node} gets a lock that belongs to an open file of {first.node}")
         return _kill_holder(context, smbd=True)
-    except (ActionFailed, CheckFailed) as error:
+    except (StepFailed, CheckFailed) as error:
         raise CheckFailed(f"locks of open files (F_OFD_SETLK): {error}", advice=_PROCESS_LOCKS) from None
 
 
@@ -193,7 +193,7 @@ def _kill_holder(context: RunContext, *, smbd: bool) -> Measurement:
     killed_s = time.monotonic()
     try:
         context.pool.wait([holder.kill(), calls], context.pace.timeout_s + 2)
-    except (ActionFailed, ActionTimeout):
+    except (StepFailed, StepTimeout):
         raise CheckFailed(
             f"the lock of a killed process is still held after {context.pace.timeout_s:g} s"
         ) from None

@@ -44,16 +44,16 @@ def check_rename(context: RunContext) -> Measurement:
     return Measurement(f"{len(won)} files, renamed by one node each; {replaced} replacements")
 
 
-def _race(context: RunContext, action: str, verb: str) -> Counter[int]:
+def _race(context: RunContext, step: str, verb: str) -> Counter[int]:
     """By round, how many agents succeeded. Raises CheckFailed unless it is always one."""
     agents = context.new_agents()
     clocks = context.clocks(agents)
     begin_s = time.monotonic() + _START_DELAY_S
     calls = []
     for agent in agents:
-        args: dict[str, object] = {"name": agent.name} if action == "race_to_rename" else {}
+        args: dict[str, object] = {"name": agent.name} if step == "race_to_rename" else {}
         args |= {"directory": context.directory, "begin_s": begin_s + clocks[agent.node.pnn].ahead_s}
-        calls.append(agent.submit(action, step_s=_ROUND_INTERVAL_S, rounds=context.pace.rounds, **args))
+        calls.append(agent.submit(step, step_s=_ROUND_INTERVAL_S, rounds=context.pace.rounds, **args))
     won = context.pool.wait(calls, 60 + context.pace.rounds * 0.2)
     winners, rounds = Counter(number for each in won for number in each), context.pace.rounds
     if duplicates := sum(count > 1 for count in winners.values()):

@@ -9,7 +9,7 @@ from pathlib import PurePosixPath
 from typing import Any, Final
 
 from ctdbpy.admin.qualify.context import CheckFailed, Measurement, NotTested, RunContext, Test
-from ctdbpy.admin.qualify.pool import ActionFailed, Agent
+from ctdbpy.admin.qualify.pool import Agent, StepFailed
 from ctdbpy.net.rpc.nfs3 import JUKEBOX
 
 #: Each call keeps one of about 400 privileged ports busy for a minute, and the node needs some itself.
@@ -31,7 +31,7 @@ def check_coherence(context: RunContext) -> Measurement:
     if not options.nfs_export:
         try:
             found = context.call_all(agents, "nfs_exports", path=options.path)
-        except ActionFailed as error:
+        except StepFailed as error:
             raise NotTested(str(error), counts=False) from None
         agents = [agent for agent, own in zip(agents, found, strict=True) if own]
         if len(agents) < 2:
@@ -60,7 +60,7 @@ def _check_export(context: RunContext, agents: Sequence[Agent], export: str, bel
             agents[0].call("make", file=f"{scratch}/old", text="", size=0)
             directories = context.call_all(agents, "nfs_find", export=export, path=f"{below}/{name}")
             files = context.call_all(agents, "nfs_find", export=export, path=f"{below}/{name}/old")
-        except ActionFailed as error:
+        except StepFailed as error:
             raise NotTested(f"{error}; root at 127.0.0.1 has to reach '{export}' by NFSv3") from None
         for turn, (agent, file) in enumerate([*zip(agents, files, strict=True)] * _ROUNDS):
             if _call_after_grace(context, agent, "nfs_append", file=file, text=_LINE) != turn * len(_LINE):
@@ -80,12 +80,12 @@ def _check_export(context: RunContext, agents: Sequence[Agent], export: str, bel
         context.pool.remove(scratch)
 
 
-def _call_after_grace(context: RunContext, agent: Agent, action: str, **arguments: Any) -> Any:
+def _call_after_grace(context: RunContext, agent: Agent, step: str, **arguments: Any) -> Any:
     deadline_s = time.monotonic() + _GRACE_S
     while time.monotonic() < deadline_s:
         try:
-            return agent.call(action, **arguments)
-        except ActionFailed as error:
+            return agent.call(step, **arguments)
+        except StepFailed as error:
             if error.errno != JUKEBOX:
                 raise
         context.pool.idle(_RETRY_S)

@@ -8,7 +8,7 @@ import secrets
 from typing import Final
 
 from ctdbpy.admin.qualify.context import CheckFailed, Measurement, NotTested, RunContext, Test
-from ctdbpy.admin.qualify.pool import ActionFailed
+from ctdbpy.admin.qualify.pool import StepFailed
 
 
 def check_same_file_system(context: RunContext) -> Measurement:
@@ -49,14 +49,14 @@ def check_cluster_lock(context: RunContext) -> Measurement:
     context.pool.register_cleanup(file)
     try:
         first.call("make", file=file, size=1)
-    except ActionFailed as error:
+    except StepFailed as error:
         raise NotTested(f"cannot make a file beside the cluster lock '{lock}': {error}") from None
     try:
         first.call("lock", file=file)
         for other in others:
             try:
                 is_free = other.call("try_lock", file=file)
-            except ActionFailed:
+            except StepFailed:
                 raise CheckFailed(
                     f"the cluster lock '{lock}' is not one file for all: {other.node} does not see what "
                     f"{first.node} writes beside it",

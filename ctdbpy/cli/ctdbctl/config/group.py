@@ -29,7 +29,7 @@ from ctdbpy.diagnosis.checks.host import check_host, paths_in_directory, read_cl
 from ctdbpy.diagnosis.configuration.check import check_configuration
 from ctdbpy.errors import ClientError, ConfigError
 from ctdbpy.wire.controls import Control
-from ctdbpy.wire.extensions import ConfigurationAction, ConfigurationRequest
+from ctdbpy.wire.extensions import ConfigurationOperation, ConfigurationRequest
 
 _DIRECTORY = click.Path(exists=True, file_okay=False, path_type=Path)
 _FILE = click.Path(path_type=Path)
@@ -113,7 +113,7 @@ def restore_files(session: Session) -> None:
     cluster.yaml.damaged.
     """
     with session.connect() as connection:
-        report = connection.ask(Control.CONFIGURE, ConfigurationRequest(ConfigurationAction.RESTORE))
+        report = connection.ask(Control.CONFIGURE, ConfigurationRequest(ConfigurationOperation.RESTORE))
     restored = report.notes.splitlines()
     text = f"restored {', '.join(restored)}" if restored else "no file had to be restored"
     if problems := "; ".join(report.problems.splitlines()):

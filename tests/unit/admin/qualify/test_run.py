@@ -15,7 +15,7 @@ import pytest
 
 from ctdbpy.admin.qualify import pool as crews
 from ctdbpy.admin.qualify.context import Pace, QualifyOptions
-from ctdbpy.admin.qualify.pool import ActionFailed, ActionTimeout, NodeLost, WorkerPool
+from ctdbpy.admin.qualify.pool import NodeLost, StepFailed, StepTimeout, WorkerPool
 from ctdbpy.admin.qualify.protocol import PROTOCOL_VERSION
 from ctdbpy.admin.qualify.report import CheckOutcome, QualifyVerdict, Report
 from ctdbpy.admin.qualify.run import PREFIX, run
@@ -65,12 +65,10 @@ def test_a_local_file_system_passes_and_nothing_is_left(
 
 def test_errors_name_the_node_and_the_reason(workers: WorkerPool, place: Path) -> None:
     agent = workers.new_agent(workers.nodes[1])
-    with pytest.raises(
-        ActionFailed, match=r"^node 1: 'read_open' failed: No such file or directory$"
-    ) as found:
+    with pytest.raises(StepFailed, match=r"^node 1: 'read_open' failed: No such file or directory$") as found:
         agent.call("read_open", file=str(place / "nothing"), size=1)
     assert found.value.errno == errno.ENOENT
-    with pytest.raises(ActionFailed, match=r"this release cannot do 'fly'"):
+    with pytest.raises(StepFailed, match=r"this release cannot do 'fly'"):
         agent.call("fly")
     with pytest.raises(ClientError, match=r"^cannot test '.*/nothing': .*No such file"):
         run_tests(workers, place / "nothing")
@@ -81,7 +79,7 @@ def test_an_action_that_hangs_is_reported_and_killed(workers: WorkerPool, place:
     (place / "file").write_text("x")
     first, second = (workers.new_agent(node) for node in workers.nodes)
     first.call("lock", file=str(place / "file"))
-    with pytest.raises(ActionTimeout, match=r"node 1: 'lock' has not finished after 0 s"):
+    with pytest.raises(StepTimeout, match=r"node 1: 'lock' has not finished after 0 s"):
         second.call("lock", file=str(place / "file"), limit_s=60, timeout_s=0.2)
     assert workers.kill_agents() == []
     assert workers.new_agent(workers.nodes[0]).call("try_lock", file=str(place / "file"))

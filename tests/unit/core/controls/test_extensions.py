@@ -23,7 +23,7 @@ from ctdbpy.wire.constants import INVALID_GENERATION, UNKNOWN_PNN, RunState
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.extensions import EVENTS_TOLD_MAX
 from ctdbpy.wire.structures import (
-    ConfigurationAction,
+    ConfigurationOperation,
     ConfigurationRequest,
     Connection,
     DbGeneration,
@@ -168,10 +168,10 @@ def test_every_node_reports_the_leader_or_that_there_is_none() -> None:
 
 def test_a_configuration_is_compared_with_the_running_one() -> None:
     harness = Harness(public_addresses=(PublicAddressEntry("10.1.0.1", 24, ("eth0",)),))
-    asked = ConfigurationRequest(ConfigurationAction.CHECK, "nodes: []").pack()
+    asked = ConfigurationRequest(ConfigurationOperation.CHECK, "nodes: []").pack()
     reqid, effects = harness.send(harness.connect(), Control.CONFIGURE, asked)
     (look,) = (each for each in effects if isinstance(each, InspectConfiguration))
-    assert (look.action, look.text) == (ConfigurationAction.CHECK, "nodes: []")
+    assert (look.operation, look.text) == (ConfigurationOperation.CHECK, "nodes: []")
     assert look.nodes == (NodesFileEntry(0, "10.0.0.1"),)
     assert look.public_addresses == (PublicAddressEntry("10.1.0.1", 24, ("eth0",)),)
     assert look.tunables == harness.node.state.tunables

@@ -21,7 +21,7 @@ from ctdbpy.core.leader.recovery_triggers import (
     RetryAfter,
     StopRemoteNodes,
     lmasters_of,
-    next_action,
+    next_decision,
     reason_to_recover,
 )
 from ctdbpy.wire.constants import Capability, NodeFlag, RecoveryMode
@@ -79,7 +79,7 @@ def test_without_any_lmaster_the_leader_is_lmaster() -> None:
 
 def action(**changes):
     """What node 0 does as the leader of a consistent cluster with these changes."""
-    return next_action(replace(ClusterView(0, (view(0), view(1)), frozenset({0, 1})), **changes))
+    return next_decision(replace(ClusterView(0, (view(0), view(1)), frozenset({0, 1})), **changes))
 
 
 #: What comes before a wanted recovery, the most urgent first: a change of the view, and its action.

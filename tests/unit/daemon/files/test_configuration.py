@@ -16,7 +16,7 @@ from ctdbpy.diagnosis.configuration.comparison import reported_warnings
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.link_security import LinkStates
 from ctdbpy.wire.structures import (
-    ConfigurationAction,
+    ConfigurationOperation,
     ConfigurationReport,
     ConfigurationRequest,
     NodeMap,
@@ -51,7 +51,7 @@ def addresses_of(daemon: Daemon) -> list[str]:
 
 
 def configure(
-    daemon: Daemon, action: ConfigurationAction = ConfigurationAction.READ, text: str = ""
+    daemon: Daemon, action: ConfigurationOperation = ConfigurationOperation.READ, text: str = ""
 ) -> ConfigurationReport:
     with daemon.connect() as connection:
         report: ConfigurationReport = connection.ask(Control.CONFIGURE, ConfigurationRequest(action, text))
@@ -104,17 +104,17 @@ def test_a_file_is_kept_only_if_it_is_valid(make: Cluster) -> None:
         "x" * ((1 << 20) + 1): "it is larger than",
     }
     for candidate, why in wrong.items():
-        report = configure(daemon, ConfigurationAction.STORE, candidate)
+        report = configure(daemon, ConfigurationOperation.STORE, candidate)
         assert why in report.problems
         assert report.found == ""
         assert path.read_text() == text
     better = text + "tunables: {MonitorInterval: 44}\n"
-    checked = configure(daemon, ConfigurationAction.CHECK, better)
+    checked = configure(daemon, ConfigurationOperation.CHECK, better)
     assert (checked.problems, path.read_text()) == ("", text)
     changed = list(changes(parse_facts(checked.running), parse_facts(checked.found)))
     assert changed[:-1] == [("tunable MonitorInterval", "15", "44")]
     assert changed[-1][0] == "configuration"
-    assert configure(daemon, ConfigurationAction.STORE, better).problems == ""
+    assert configure(daemon, ConfigurationOperation.STORE, better).problems == ""
     assert path.read_text() == better
     assert Path(f"{path}.old").read_text() == text
     assert path.stat().st_mode & 0o777 == 0o644
@@ -145,10 +145,11 @@ def test_a_node_that_is_missing_keeps_its_number(make: Cluster) -> None:
     first.start()
     without = text.replace(f"- {{number: 1, address: {other}{PATIENT_NODE}}}\n", "")
     assert (
-        "keep '- {number: 1, deleted: true}'" in configure(first, ConfigurationAction.CHECK, without).problems
+        "keep '- {number: 1, deleted: true}'"
+        in configure(first, ConfigurationOperation.CHECK, without).problems
     )
     deleted = text.replace(f"address: {other}{PATIENT_NODE}", "deleted: true")
-    assert configure(first, ConfigurationAction.STORE, deleted).problems == ""
+    assert configure(first, ConfigurationOperation.STORE, deleted).problems == ""
     with first.connect() as connection:
         connection.ask(Control.RELOAD_NODES_FILE)
         nodemap: NodeMap = connection.ask(Control.GET_NODEMAP)
@@ -170,7 +171,7 @@ def test_scripts_get_their_options_and_new_ones_without_a_restart(make: Cluster)
     wait_until(lambda: "20.two.script monitor yes a b\n" in said.read_text(), "scripts were told")
     assert "10.one.script monitor yes \n" in said.read_text()
     assert "CTDB_OPTION_A=yes\n" in (daemon.base / "run" / "script.options").read_text()
-    assert configure(daemon, ConfigurationAction.STORE, text.replace("'a b'", "c")).problems == ""
+    assert configure(daemon, ConfigurationOperation.STORE, text.replace("'a b'", "c")).problems == ""
     wait_until(lambda: "20.two.script monitor yes c\n" in said.read_text(), "scripts were told anew")
 
 
@@ -182,7 +183,7 @@ def test_a_node_with_upstreams_files_can_change_to_the_cluster_file(make: Cluste
     assert configure(daemon).source == str(daemon.base)
     text = f"nodes:\n- {{number: 0, address: {own[0]}}}\n- {{number: 1, address: 127.255.255.1}}\n"
     text += f"settings: {{cluster: {{port: {daemon.port}}}}}\n"
-    report = configure(daemon, ConfigurationAction.STORE, text)
+    report = configure(daemon, ConfigurationOperation.STORE, text)
     assert report.problems == ""
     assert "is applied, these files are not read" in report.notes
     assert configure(daemon).source == f"{daemon.base}/cluster.yaml"
@@ -198,7 +199,7 @@ def test_a_node_is_reported_if_its_heartbeats_do_not_arrive(tmp_path: Path) -> N
     paths = Paths.from_environment({"CTDB_TEST_MODE": "1", "CTDB_BASE": str(tmp_path)})
     running = load(paths, number=0)
     files = ConfigurationFiles(paths, running, 0, lambda _options: None, lambda _setting: None, LinkStates)
-    read = (ConfigurationAction.READ, "", to_core_nodes(running.nodes), (), running.tunables, 3)
+    read = (ConfigurationOperation.READ, "", to_core_nodes(running.nodes), (), running.tunables, 3)
     assert "heartbeats" not in files.inspect(InspectConfiguration(1, *read)).notes
     notes = files.inspect(InspectConfiguration(2, *read, without_heartbeats=(1,))).notes
     assert "no heartbeats arrive from node 1 (127.0.0.2)" in notes
@@ -213,9 +214,9 @@ def test_a_stored_value_below_its_floor_is_reported_and_not_used(make: Cluster) 
     with daemon.connect() as connection:
         assert connection.ask(Control.GET_TUNABLE, "StallLimit") == 2000
         assert any(told in each.text for each in reported_warnings(connection))
-        assert told in configure(daemon, ConfigurationAction.STORE, f"{text}# again\n").problems
+        assert told in configure(daemon, ConfigurationOperation.STORE, f"{text}# again\n").problems
         assert (daemon.base / "cluster.yaml").read_text() == text
-        assert configure(daemon, ConfigurationAction.STORE, text.replace(": 5}", ": 5s}")).problems == ""
+        assert configure(daemon, ConfigurationOperation.STORE, text.replace(": 5}", ": 5s}")).problems == ""
         assert not any(told in each.text for each in reported_warnings(connection))
 
 

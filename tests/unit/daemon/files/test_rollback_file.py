@@ -9,7 +9,7 @@ from ctdbpy.daemon.files.rollback_file import RollbackFile, restore_at_start
 from ctdbpy.diagnosis.configuration.comparison import reported_warnings
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.extensions import TrialRequest, TrialStep
-from ctdbpy.wire.structures import ConfigurationAction, TunableValue
+from ctdbpy.wire.structures import ConfigurationOperation, TunableValue
 from tests.unit.daemon.conftest import Cluster, wait_until
 from tests.unit.daemon.files.test_configuration import addresses_of, configure, give_cluster_file
 
@@ -27,7 +27,7 @@ def test_a_change_stays_only_if_it_is_confirmed(make: Cluster) -> None:
         def change(trial_id: int) -> None:
             path.write_text(after)  # An administrator edits the file in place.
             assert not take(TrialStep.BEGIN, trial_id)
-            assert not configure(daemon, ConfigurationAction.STORE, after).problems
+            assert not configure(daemon, ConfigurationOperation.STORE, after).problems
             connection.ask(Control.SET_TUNABLE, TunableValue("MonitorInterval", 44))
 
         def is_reported() -> bool:
@@ -73,6 +73,6 @@ def test_an_edit_that_a_dry_run_has_read_is_still_rolled_back(make: Cluster) -> 
     with daemon.connect() as connection:
         connection.ask(Control.GET_NODES_FILE)
         connection.ask(Control.TRY_CONFIGURATION, TrialRequest(TrialStep.BEGIN, 1, 600))
-        assert not configure(daemon, ConfigurationAction.STORE, after).problems
+        assert not configure(daemon, ConfigurationOperation.STORE, after).problems
         connection.ask(Control.TRY_CONFIGURATION, TrialRequest(TrialStep.ROLL_BACK, 1, 0))
     assert path.read_text() == before

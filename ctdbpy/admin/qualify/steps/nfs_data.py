@@ -11,7 +11,7 @@ from functools import reduce
 from pathlib import PurePosixPath
 from typing import Final
 
-from ctdbpy.admin.qualify.actions.state import AgentState
+from ctdbpy.admin.qualify.steps.state import AgentState
 from ctdbpy.config.paths import Paths
 from ctdbpy.errors import CtdbpyError
 from ctdbpy.net.rpc.nfs3 import Nfs3Client

@@ -11,7 +11,7 @@ from contextlib import suppress
 from functools import reduce
 from typing import Final
 
-from ctdbpy.admin.qualify.actions.state import AgentState
+from ctdbpy.admin.qualify.steps.state import AgentState
 from ctdbpy.errors import ServiceError
 from ctdbpy.net.rpc.nfs3 import Nfs3Client, NlmLock, NlmStatus
 
@@ -20,7 +20,7 @@ _RETRY_S: Final = 0.5
 
 
 def nfs_open(state: AgentState, *, export: str, names: list[str]) -> None:
-    """Find the file for the other actions, by its path below an export."""
+    """Find the file for the other steps, by its path below an export."""
     try:
         file = reduce(_CLIENT.lookup, names, _CLIENT.mount(export))
     except ServiceError as error:

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The cluster's CA, and the grants that authorize remote API clients.
+"""Issues the cluster's CAs, and the logins that authorize remote API clients.
 
-A grant gives a role to the holder of a certificate or token. The CA and the grants are stored in a persistent
-database, so all nodes share them. A certificate is accepted while its grant exists. Tokens are stored hashed.
+A login gives a role to the holder of a certificate or token. The CA and the logins are stored in a persistent
+database, so all nodes share them. A certificate is accepted while its login exists. Tokens are stored hashed.
 """
 
 from __future__ import annotations
@@ -37,15 +37,15 @@ from ctdbpy.errors import ClientError, InvalidArgument
 from ctdbpy.nas.audit.comparison import compare_entries
 from ctdbpy.nas.audit.submission import submit
 from ctdbpy.runtime.node_actions import run_on_nodes
-from ctdbpy.servers.api.api_database import DATABASE, GRANT_PREFIX, PORT_KEY, parse_port_setting
+from ctdbpy.servers.api.api_database import DATABASE, LOGIN_PREFIX, PORT_KEY, parse_port_setting
 from ctdbpy.servers.api.records import (
     BROWSER_CA_KEY,
     CA_KEY,
     SHARED_CERTIFICATE_KEY,
     CertificateAuthority,
-    Grant,
+    Login,
     SharedCertificate,
-    parse_grants,
+    parse_logins,
 )
 from ctdbpy.system.subject import READ_NAMES
 from ctdbpy.wire.constants import DbFlag, NodeFlag
@@ -71,9 +71,9 @@ _CA_KEY_USAGE: Final = x509.KeyUsage(
 )
 
 
-def find_grants(cluster: Cluster) -> tuple[Grant, ...]:
-    """List the grants that this node knows, sorted by name. Raises ClientError."""
-    return parse_grants(update_replica(cluster.connection, Replica()).records)
+def find_logins(cluster: Cluster) -> tuple[Login, ...]:
+    """List the logins that this node knows, sorted by name. Raises ClientError."""
+    return parse_logins(update_replica(cluster.connection, Replica()).records)
 
 
 def get_or_create_ca(cluster: Cluster) -> CertificateAuthority:
@@ -87,23 +87,23 @@ def get_or_create_ca(cluster: Cluster) -> CertificateAuthority:
         return ca
 
 
-def grant(
+def add_login(
     cluster: Cluster, name: str, role: Role, days: int, *, with_token: bool
-) -> tuple[Grant, Credentials]:
-    """Grant a role and return its credentials. Earlier grants with this name stay valid until they expire.
+) -> tuple[Login, Credentials]:
+    """Add a login and return its credentials. Earlier logins with this name stay valid until they expire.
 
     Raises ClientError.
     """
-    new_grant, credentials = create_grant(cluster, name, role, days, with_token=with_token)
+    new_login, credentials = create_login(cluster, name, role, days, with_token=with_token)
     with transaction_of(cluster) as transaction:
-        store_grant(transaction, new_grant)
-    return new_grant, credentials
+        store_login(transaction, new_login)
+    return new_login, credentials
 
 
-def create_grant(
+def create_login(
     cluster: Cluster, name: str, role: Role, days: int, *, with_token: bool
-) -> tuple[Grant, Credentials]:
-    """A grant and its credentials, which count only after `store_grant`. Raises ClientError."""
+) -> tuple[Login, Credentials]:
+    """A login and its credentials, which count only after `store_login`. Raises ClientError."""
     if not name or not name.isprintable() or "/" in name or len(name) > 64:
         raise ClientError(f"cannot grant a role to {name!r}: use up to 64 printable characters, without '/'")
     signer = get_or_create_ca(cluster)
@@ -116,7 +116,7 @@ def create_grant(
         certificate, key = issue_certificate(signer, name, expires)
         credentials = Credentials(signer.certificate, certificate, key)
         mark = f"{x509.load_pem_x509_certificate(certificate.encode()).serial_number:x}"
-    new_grant = Grant(
+    new_login = Login(
         name,
         role.name.lower(),
         "token" if with_token else "certificate",
@@ -124,10 +124,10 @@ def create_grant(
         now.isoformat(timespec="seconds"),
         expires.isoformat(timespec="seconds"),
     )
-    return new_grant, credentials
+    return new_login, credentials
 
 
-def store_grant(transaction: Transaction, entry: Grant) -> bytes:
+def store_login(transaction: Transaction, entry: Login) -> bytes:
     """Returns the key of its record."""
     key = _record_key(entry)
     transaction.store(key, json.dumps(asdict(entry)).encode())
@@ -135,10 +135,10 @@ def store_grant(transaction: Transaction, entry: Grant) -> bytes:
 
 
 def revoke(cluster: Cluster, name: str) -> int:
-    """Revoke all grants with this name, and return their number. Raises ClientError."""
-    revoked = [each for each in find_grants(cluster) if each.name == name]
+    """Revoke all logins with this name, and return their number. Raises ClientError."""
+    revoked = [each for each in find_logins(cluster) if each.name == name]
     if not revoked:
-        known = ", ".join(dict.fromkeys(each.name for each in find_grants(cluster))) or "none"
+        known = ", ".join(dict.fromkeys(each.name for each in find_logins(cluster))) or "none"
         raise ClientError(f"cannot revoke '{name}': there is no such grant; there are {known}")
     with transaction_of(cluster) as transaction:
         for each in revoked:
@@ -162,7 +162,7 @@ def transaction_of(cluster: Cluster) -> Iterator[Transaction]:
         yield transaction
         after = transaction.fetch_all()
     changes = []
-    # One by one, because a name may have several grants.
+    # One by one, because a name may have several logins.
     for key, value in after.items():
         if value != (old := before.get(key, b"")):
             changes += compare_entries(_as_entries(key, old), _as_entries(key, value))
@@ -172,9 +172,9 @@ def transaction_of(cluster: Cluster) -> Iterator[Transaction]:
 def _as_entries(key: bytes, value: bytes) -> dict[str, object]:
     """A record as the audit trail shows it: without marks and private keys. A damaged one is no entry."""
     with suppress(ValueError, TypeError, x509.ExtensionNotFound):
-        if key.startswith(GRANT_PREFIX):
-            grant = Grant(**json.loads(value))
-            return {f"login/{grant.name}": {"role": grant.role, "kind": grant.kind, "ends_at": grant.ends_at}}
+        if key.startswith(LOGIN_PREFIX):
+            login = Login(**json.loads(value))
+            return {f"login/{login.name}": {"role": login.role, "kind": login.kind, "ends_at": login.ends_at}}
         if key == PORT_KEY and (port := parse_port_setting({key: value}).port):
             return {"port/web UI": {"number": port}}
         if key == BROWSER_CA_KEY:
@@ -186,8 +186,8 @@ def _as_entries(key: bytes, value: bytes) -> dict[str, object]:
     return {}
 
 
-def _record_key(entry: Grant) -> bytes:
-    return GRANT_PREFIX + f"{entry.name}/{entry.mark}".encode()
+def _record_key(entry: Login) -> bytes:
+    return LOGIN_PREFIX + f"{entry.name}/{entry.mark}".encode()
 
 
 def hash_token(token: str) -> str:

@@ -11,8 +11,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
-from ctdbpy.admin.qualify.actions.state import AgentState
 from ctdbpy.admin.qualify.saved_reports import save
+from ctdbpy.admin.qualify.steps.state import AgentState
 from ctdbpy.admin.qualify.versions import mount_facts, versions
 from ctdbpy.config.configuration import load
 from ctdbpy.config.paths import Paths

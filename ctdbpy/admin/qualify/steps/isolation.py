@@ -7,8 +7,8 @@ import os
 import time
 from typing import Final
 
-from ctdbpy.admin.qualify.actions.nfs import nfs_unlock
-from ctdbpy.admin.qualify.actions.state import AgentState
+from ctdbpy.admin.qualify.steps.nfs import nfs_unlock
+from ctdbpy.admin.qualify.steps.state import AgentState
 from ctdbpy.errors import HostError
 from ctdbpy.host.ip.nftables import Nftables, delete_table
 from ctdbpy.host.ip.table_watch import RulesetEvents, Stamp

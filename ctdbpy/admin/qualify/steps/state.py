@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""What an agent keeps from one action to the next, and how it waits until a given time."""
+"""What an agent keeps from one step to the next, and how it waits until a given time."""
 
 from __future__ import annotations
 

@@ -9,8 +9,8 @@ import struct
 import time
 from typing import Final
 
-from ctdbpy.admin.qualify.actions import locking
-from ctdbpy.admin.qualify.actions.state import AgentState
+from ctdbpy.admin.qualify.steps import locking
+from ctdbpy.admin.qualify.steps.state import AgentState
 from ctdbpy.waiting import sleep_until
 
 _COUNTER: Final = struct.Struct("<Q")

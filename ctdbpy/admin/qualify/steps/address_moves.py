@@ -11,7 +11,7 @@ import time
 from contextlib import suppress
 from typing import Final
 
-from ctdbpy.admin.qualify.actions.state import AgentState
+from ctdbpy.admin.qualify.steps.state import AgentState
 from ctdbpy.diagnosis.checks.network import assigned_addresses
 from ctdbpy.errors import ProgramError
 from ctdbpy.host.ip import netlink

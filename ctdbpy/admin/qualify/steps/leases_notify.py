@@ -13,7 +13,7 @@ import signal
 from pathlib import Path
 from typing import Final
 
-from ctdbpy.admin.qualify.actions.state import AgentState
+from ctdbpy.admin.qualify.steps.state import AgentState
 from ctdbpy.host.files.inotify import Inotify
 
 _BREAK_SIGNAL: Final = signal.SIGRTMIN + 1

@@ -6,7 +6,7 @@ from __future__ import annotations
 import os
 import time
 
-from ctdbpy.admin.qualify.actions.state import AgentState
+from ctdbpy.admin.qualify.steps.state import AgentState
 from ctdbpy.waiting import sleep_until
 
 

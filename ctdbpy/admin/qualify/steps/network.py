@@ -16,7 +16,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from ctdbpy.admin.qualify.actions.state import AgentState
+from ctdbpy.admin.qualify.steps.state import AgentState
 from ctdbpy.diagnosis.checks.network import assigned_addresses
 from ctdbpy.host.ip import netlink
 from ctdbpy.host.ip.announcements import Announcer, pack_address
