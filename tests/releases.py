@@ -26,7 +26,7 @@ RELEASE_0_4 = "808864d5"
 #: Its nodes do not name their faults.
 RELEASE_0_5 = "16744f45"
 LAST_RELEASE = RELEASE_0_5
-#: The promises are tested against these.
+#: The promises are tested against these. Only they can share a cluster with this tree.
 PROMISED = (RELEASE_0_4, LAST_RELEASE)
 ALL = (FIRST_RELEASE, RELEASE_WITHOUT_TERMS, RELEASE_WITHOUT_DESIRED_STATE, RELEASE_0_3, *PROMISED)
 

@@ -370,7 +370,7 @@ REPORTED_TEXT: Final = _code(
     "reported_text",
     _WARNING,
     "{text}",
-    "A report without a code of its own, such as one from a node that runs an older release.",
+    "A report without a code of its own, such as a line that a script of your own prints.",
 )
 RESUMED: Final = _code("resumed", _OK, "serves again", "In events: a suspension has ended.")
 ENDED: Final = _code("ended", _OK, "over: {because}", "In events: a warning has ended.")

@@ -19,7 +19,7 @@ from ctdbpy.client.quorum import arbiter_views, profiles_of
 from ctdbpy.conditions import codes
 from ctdbpy.core.quorum import ARBITER, QuorumConfig, parse_quorum_config
 from ctdbpy.diagnosis.checks.findings import format_nodes
-from ctdbpy.diagnosis.health.older_releases import condition_of
+from ctdbpy.diagnosis.health.reasons import condition_of
 from ctdbpy.wire.constants import UNKNOWN_PNN, Capability, ControlFlag, NodeFlag
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.extensions import ReasonReport

@@ -1,12 +1,13 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """The forms in which older releases store the desired state. This module does no I/O.
 
-Going back has to work, so each commit also writes what those releases read:
+All of them are read. Each commit also writes them as releases 0.4 and 0.5 do. These read the records back,
+and do not rewrite a value before they give way to a still older release:
 
-- In a stored value, the fields that they know say all that they need to serve it, and give no client more.
+- In a stored value, the oldest fields say all that a release needs to serve it, and give no client more.
   What the administrator gave is kept beside these.
 - Release 0.2 has no document, but two other records: the table of exports, and whether to set up Samba. If
-  these differ from the document, that release has changed them, and the document takes that over.
+  these differ from the document, the document takes that over. So a missing row would remove its export.
 """
 
 from __future__ import annotations

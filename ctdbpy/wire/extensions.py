@@ -70,9 +70,9 @@ class Reason(Structure):
     source: the node that reports this.
     flags: if the reason still holds, the flag that it explains, or 0; for an event, the node's flags then.
     kind: the category, such as `flags`, `ban`, `recovery`.
-    text: for people, and for older releases.
-    condition: the same as data. Older releases send none, and neither do events that are only a record of
-        what was done. It is not part of this layout: a packet has its conditions at its end.
+    text: for people.
+    condition: the same as data. Events that are only a record of what was done have none. It is not part of
+        this layout: a packet has its conditions at its end.
     """
 
     wall_us: int
@@ -107,7 +107,7 @@ def _read_text(reader: Reader, field: str = "text", limit: int = REASON_TEXT_MAX
 
 
 def _write_conditions(writer: Writer, reasons: Sequence[Reason]) -> None:
-    """Append the condition of each reason. Older releases take these bytes for padding."""
+    """Append the condition of each reason."""
     writer.u32(len(reasons), "conditions")
     for each in reasons:
         data = b"" if each.condition is None else encoding.encode(each.condition).encode()
@@ -382,8 +382,7 @@ class ConfigurationRequest(Structure):
     """A request about a node's configuration.
 
     text: the cluster file to CHECK or STORE.
-    replaces: the fact `configuration` of the file that STORE may replace; empty for any. Release 0.1.0
-        neither sends nor reads it.
+    replaces: the fact `configuration` of the file that STORE may replace; empty for any.
     """
 
     operation: int
@@ -412,7 +411,7 @@ class ConfigurationReport(Structure):
     source: where its configuration comes from.
     running, found: facts, each a line `NAME = VALUE`. found is empty if problems keep the node from using it.
     problems, notes: lines of text.
-    ignored: those of the notes that are about a setting which the daemon ignores. Older releases send None.
+    ignored: those of the notes that are about a setting which the daemon ignores.
     """
 
     wall_us: int
@@ -421,23 +420,21 @@ class ConfigurationReport(Structure):
     found: str = ""
     problems: str = ""
     notes: str = ""
-    ignored: str | None = None
+    ignored: str = ""
 
     def write(self, writer: Writer) -> None:
         writer.u64(self.wall_us, "wall_us")
-        for field in (*_REPORT_TEXTS, *(() if self.ignored is None else ("ignored",))):
+        for field in _REPORT_TEXTS:
             _write_long(writer, getattr(self, field), field)
 
     @classmethod
     def read(cls, reader: Reader) -> Self:
         wall_us = reader.u64("wall_us")
         texts = [_read_text(reader, field, CONFIGURATION_TEXT_MAX) for field in _REPORT_TEXTS]
-        if reader.remaining >= 4:
-            texts.append(_read_text(reader, "ignored", CONFIGURATION_TEXT_MAX))
         return cls(wall_us, *texts)
 
 
-_REPORT_TEXTS: Final = ("source", "running", "found", "problems", "notes")
+_REPORT_TEXTS: Final = ("source", "running", "found", "problems", "notes", "ignored")
 
 
 #: A node rolls a change back after this time at the latest.

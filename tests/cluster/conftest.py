@@ -4,11 +4,8 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from pathlib import Path
 
 import pytest
-
-from tests.releases import FIRST_RELEASE, build_release
 
 
 @pytest.fixture(params=["quick", pytest.param("default tunables", marks=pytest.mark.long)])
@@ -18,8 +15,3 @@ def timeouts(request: pytest.FixtureRequest) -> Callable[..., dict[str, int]]:
     `timeouts(**own)` returns the tunables for the run. `Cluster` needs `tolerates_pauses=True` with them.
     """
     return lambda **own: {"PauseTolerance": 0, **own} if request.param == "quick" else {}
-
-
-@pytest.fixture(scope="module")
-def first_release() -> Path:
-    return build_release(FIRST_RELEASE)

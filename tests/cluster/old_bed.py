@@ -58,3 +58,11 @@ class OldBed(Bed):
         self.restart_daemon(host)
         self.lab.wait_for(host, f"ctdbctl node resume {host}")
         self.wait_balanced()
+
+    def change_all_stopped(self, tree):
+        """Upgrade from a release that cannot run beside this one."""
+        self.on_all_nodes(self.stop_daemon)
+        for host in self.lab.nodes:
+            self.use(host, tree)
+        self.on_all_nodes(self.start_daemon)
+        self.wait_balanced()

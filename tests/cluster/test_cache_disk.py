@@ -13,7 +13,7 @@ from ctdbpy.errors import LabError
 from ctdbpy.lab import Lab
 from tests.cluster.cache_stage import LIMIT_S, OFFICE, PLACE, SERVER, SHARE, Stage
 from tests.cluster.nfs_stage import ROOT
-from tests.releases import build_release
+from tests.releases import LAST_RELEASE, RELEASE_WITHOUT_TERMS, build_release
 
 pytestmark = pytest.mark.long
 
@@ -110,7 +110,7 @@ def test_the_crash_of_a_detached_mount_reaches_syslog(stage: Stage) -> None:
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("is_upgrade", [True, False])
 def test_another_release_takes_over_content_pins_and_journal(stage: Stage, is_upgrade: bool) -> None:
-    old = build_release("2f96ca8")
+    old = build_release(RELEASE_WITHOUT_TERMS if is_upgrade else LAST_RELEASE)
     stage.tree, successor = (old, ROOT) if is_upgrade else (ROOT, old)
     options = "--write-back", "--when-cut", "fail"
     stage.main("mkdir pinned work; cd work; echo old | tee edited removed moved both")

@@ -31,11 +31,11 @@ from tests.cluster.installed import (
 )
 from tests.cluster.json_fields import lost_fields
 from tests.cluster.manual_hosts import PAGES, new_hosts, steps_for
-from tests.releases import PROMISED, RELEASE_0_3, RELEASE_WITHOUT_TERMS, build_release
+from tests.releases import PROMISED, RELEASE_0_3, RELEASE_0_4, build_release
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(3600)]
 
-#: The way of docs/how-to/upgrade.md for 0.1.0, and for 0.2.0 in a domain.
+#: Runs the command of the new package, which is not installed yet.
 UNPACKED = "PYTHONPATH=new/usr/lib/python3/dist-packages new/usr/bin/ctdbctl"
 SMB_CONF = "[global]\nclustering = yes\nnetbios name = NAS\n[docs]\npath = /clusterfs/docs\nread only = no\n"
 #: Samba's own client commits transactions, and notes those that were acknowledged.
@@ -136,7 +136,7 @@ def upgrade(node, program, options, code):
 
 
 def test_an_upgrade_stops_at_a_failure_goes_on_and_loses_no_acknowledged_write(tmp_path):
-    old, new = build(build_release(RELEASE_WITHOUT_TERMS), tmp_path), build(ROOT, tmp_path)
+    old, new = build(build_release(RELEASE_0_4), tmp_path), build(ROOT, tmp_path)
     image = booted.image("4.17" if "debian12" in new else "4.22", packages=["python3-impacket"])
     with booted.BootedLab(image, nodes=3) as lab, ExitStack() as stack:
         n0, n1, n2 = lab.nodes
@@ -155,9 +155,9 @@ def test_an_upgrade_stops_at_a_failure_goes_on_and_loses_no_acknowledged_write(t
         n2.path(FAULT).write_text("pre-invoke=false\n")
         assert "stopped at node 2" in upgrade(n0, UNPACKED, "new.deb --yes", 1)
         assert [each.split()[1] for each in lab.on_nodes("ctdbctl --version")] == [
-            "0.1.0",
+            "0.4.0",
             __version__,
-            "0.1.0",
+            "0.4.0",
         ]
         wait_for_writes(blocks + commits[:2])
 
@@ -180,6 +180,34 @@ def test_an_upgrade_stops_at_a_failure_goes_on_and_loses_no_acknowledged_write(t
             committer.wait(120)
         check_blocks(n0, blocks)
         check_commits(lab, commits)
+
+
+def test_the_package_refuses_a_rolling_upgrade_of_0_3_and_upgrades_it_with_all_nodes_stopped(tmp_path):
+    old, new = build(build_release(RELEASE_0_3), tmp_path), build(ROOT, tmp_path)
+    image = booted.image("4.17" if "debian12" in new else "4.22", packages=["python3-impacket"])
+    with booted.BootedLab(image, nodes=2) as lab:
+        n0 = lab.nodes[0]
+        create_old_cluster(lab, old)
+        n0.shell("net registry setvalue 'HKLM\\Software' kept sz x")
+        for node in lab.nodes:
+            shutil.copy(new, node.path("/root/new.deb"))
+        n0.shell("dpkg-deb -x new.deb new")
+        before = n0.shell("ctdb status")
+
+        for program in ("ctdbctl", UNPACKED):
+            assert "only beside 0.4 or later" in upgrade(n0, program, "new.deb --yes", 1)
+        refused = n0.run("dpkg -i new.deb 2>&1")
+        assert refused.returncode and "this host runs ctdbpyd 0.3.0" in refused.stdout
+        assert n0.shell("ctdb status") == before
+        lab.on_nodes("dpkg --verify ctdbpy; ctdbctl --version | grep 0.3.0")
+        n0.wait_for("ctdbctl status --check")
+
+        lab.on_nodes("systemctl stop ctdbpyd")
+        lab.on_nodes("dpkg -i new.deb")
+        lab.on_nodes("systemctl start ctdbpyd")
+        n0.wait_for("ctdbctl status --check")
+        lab.on_nodes(f"ctdbctl --version | grep {__version__}; net registry getvalue 'HKLM\\Software' kept")
+        lab.client.wait_for(f"smbclient -U {USER}%{PASSWORD} //{booted.ADDRESSES[0]}/docs -c ls")
 
 
 def admitted_users(lab, path):
@@ -287,9 +315,7 @@ def test_a_release_with_shares_exports_a_lun_and_a_domain_is_upgraded_and_goes_b
         assert "nothing to change" in ctdbctl(lab, "apply nas.yaml --prune --diff")
         write_with_kerberos(lab, address := booted.ADDRESSES[0])
         lab.client.wait_for(f"nfs-cat nfs://{address}/clusterfs/data/{numbers[0]}")
-        # The exports of release 0.3 do not demand a privileged port.
-        admitted = {"root", "nobody"} if release == RELEASE_0_3 else {"root"}
-        assert admitted_users(lab, "/clusterfs/data") == admitted
+        assert admitted_users(lab, "/clusterfs/data") == {"root"}
         lab.client.wait_for(f"iscsi-inq -i {INITIATOR} iscsi://{address}/{TARGET}/1")
 
 

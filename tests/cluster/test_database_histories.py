@@ -5,16 +5,14 @@ from __future__ import annotations
 
 import json
 import shutil
-from collections.abc import Callable, Iterator
-from functools import partial
-from pathlib import Path
+from collections.abc import Iterator
 
 import pytest
 
 from ctdbpy.lab import Lab, wait_until
 from ctdbpy.lab.services import Cluster, Samba
+from tests.releases import FIRST_RELEASE, ROOT, build_release
 
-_ROOT = Path(__file__).resolve().parents[2]
 _PERSISTENT = "/var/lib/ctdb/persistent"
 _USERS = ("both", "anna", "bert")
 
@@ -152,39 +150,20 @@ def test_a_damaged_file_is_put_aside_and_fetched_from_the_other_node(pair: Pair)
 
 @pytest.mark.long
 @pytest.mark.timeout(1200)
-def test_nodes_of_an_earlier_release_leave_no_copy_unless_they_have_diverged(
-    pair: Pair, first_release: Path
-) -> None:
-    def restart(host: str, release: Path, meanwhile: Callable[[], None] = lambda: None) -> None:
-        pair.cluster.stop(host)
-        meanwhile()
-        pair.cluster.install(host, str(release))
-        pair.cluster.start(host)
-        pair.cluster.wait_healthy()
-
-    # There and back, with a commit while each node is away. The node that stays is the leader.
-    for host, other, release in (
-        ("n1", "n0", first_release),
-        ("n0", "n1", first_release),
-        ("n1", "n0", _ROOT),
-        ("n0", "n1", _ROOT),
-    ):
-        restart(host, release, partial(pair.add, other, "anna"))
-        assert pair.users(host) == {"both", "anna"}
-    assert pair.kept() == []
-
+def test_a_copy_without_a_history_is_kept_if_it_has_diverged(pair: Pair) -> None:
     pair.cluster.stop("n1")
     pair.cluster.stop("n0")
-    pair.cluster.install("n1", str(first_release))
+    pair.cluster.install("n1", str(build_release(FIRST_RELEASE)))
     pair.start("n1")
     pair.add("n1", "bert")
     pair.cluster.stop("n1")
     pair.start("n0")
     pair.add("n0", "anna")
+    pair.cluster.install("n1", str(ROOT))
     pair.start("n1")
     assert pair.users("n1") == {"both", "anna"}
-    (file,) = [file for node, database, file in pair.kept() if (node, database) == (0, "passdb.tdb")]
-    assert "USER_bert" in pair.control("n0", "db", "show-backup", file)
+    (file,) = [file for node, database, file in pair.kept() if (node, database) == (1, "passdb.tdb")]
+    assert "USER_bert" in pair.control("n1", "db", "show-backup", file)
 
 
 @pytest.mark.long

@@ -302,15 +302,9 @@ def test_all_nodes_agree_with_the_dump_after_commands_that_overlap_and_die():
 
 
 @pytest.mark.long
-def test_shares_and_exports_of_the_last_release_are_taken_over_and_going_back_works():
+def test_shares_and_exports_of_release_0_2_are_taken_over():
     with OldBed(RELEASE_WITHOUT_DESIRED_STATE, 2, []) as bed:
         lab = bed.lab
-
-        def change_release(host, tree):
-            bed.stop_daemon(host)
-            bed.use(host, tree)
-            bed.start_daemon(host)
-            bed.wait_balanced()
 
         def served():
             (shares, exports), other = [(smb_shares(bed, host), nfs_exports(bed, host)) for host in lab.nodes]
@@ -324,9 +318,7 @@ def test_shares_and_exports_of_the_last_release_are_taken_over_and_going_back_wo
         bed.ctl("export add /cluster/a 10.78.0.0/24 --read-only")
         before = lab.shell("n0", "testparm -s")
 
-        change_release("n0", ROOT)
-        assert "upgrade it first" in bed.refusal("share add new /cluster/new")
-        change_release("n1", ROOT)
+        bed.change_all_stopped(ROOT)
         lab.wait_for("n0", "net conf getparm team 'sync always'")
         dump = yaml.safe_load(bed.ctl("dump"))
         assert set(dump["shares"][0].pop("options", ())) <= {"smbd search ask sharemode"}
@@ -348,13 +340,4 @@ def test_shares_and_exports_of_the_last_release_are_taken_over_and_going_back_wo
         assert after == [line for line in before.splitlines() if "unix password sync" not in line]
         bed.ctl("share add new /cluster/new")
         bed.ctl("export add /cluster/b '*'")
-
-        for host in lab.nodes:
-            change_release(host, bed.old)
         assert served() == ({"team": "old", "new": ""}, {"/cluster/a", "/cluster/b"})
-        bed.ctl("share add back /cluster/back")
-        bed.ctl("export remove /cluster/a --yes")
-        for host in lab.nodes:
-            change_release(host, ROOT)
-        assert served() == ({"team": "old", "new": "", "back": ""}, {"/cluster/b"})
-        assert "back" in (text := bed.ctl("dump")) and "/cluster/a" not in text

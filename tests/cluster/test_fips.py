@@ -16,7 +16,6 @@ import pytest
 
 from ctdbpy.lab import Lab
 from ctdbpy.lab.services import Cluster
-from tests.releases import RELEASE_WITHOUT_TERMS, build_release, copy_package
 
 pytestmark = pytest.mark.long
 
@@ -71,19 +70,6 @@ def test_nodes_in_fips_mode_join_each_other_and_an_ordinary_node():
                 assert lab.run(host, ["openssl", *words], timeout_s=30, env=_ENVIRON, check=False).returncode
         cluster = Cluster(lab, "ctdbpy", secure=True, patient=True, environ=_ENVIRON)
         cluster.configure()
-        for host in lab.nodes:
-            cluster.start(host)
-        check_secure(lab, cluster)
-
-
-@pytest.mark.timeout(1800)
-def test_a_release_that_knows_only_x25519_and_blake2s_joins_ordinary_nodes():
-    release = build_release(RELEASE_WITHOUT_TERMS)
-    with Lab(nodes=3, clients=0) as lab:
-        copy_package(release, lab.path("n0", "/cluster/old"))
-        cluster = Cluster(lab, "ctdbpy", secure=True, patient=True, tolerates_pauses=True)
-        cluster.configure()
-        cluster.install("n1", "/cluster/old")
         for host in lab.nodes:
             cluster.start(host)
         check_secure(lab, cluster)

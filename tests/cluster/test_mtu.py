@@ -7,7 +7,6 @@ import json
 import re
 from collections.abc import Iterator
 from contextlib import contextmanager
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -231,20 +230,14 @@ def test_a_lossy_wan_link_is_no_fault() -> None:
 
 
 @pytest.mark.long
-@pytest.mark.timeout(1800)  # The first release may have to be compiled.
+@pytest.mark.timeout(1800)
 @pytest.mark.parametrize("older", [("n2",), ("n0", "n1")], ids=["bad_node", "good_nodes"])
-@pytest.mark.parametrize("daemon", ["ctdbd", "first_release"])
-def test_other_daemons_get_no_link_over_such_a_path(
-    daemon: str, older: tuple[str, ...], request: pytest.FixtureRequest
-) -> None:
-    release: Path | None = None if daemon == "ctdbd" else request.getfixturevalue(daemon)
+def test_ctdbd_gets_no_link_over_such_a_path(older: tuple[str, ...]) -> None:
     with configured(patient=False, priority=True, tolerates_pauses=True) as scene:
         lab = scene.lab
-        others = Cluster(lab, "ctdbpy" if release else "debian")
+        others = Cluster(lab, "debian")
         clusters = {host: others if host in older else scene.cluster for host in lab.nodes}
         for host, cluster in clusters.items():
-            if release:
-                others.install(host, str(release))
             cluster.start(host)
 
         def serve(*hosts: str) -> None:

@@ -30,7 +30,7 @@ from tests.cluster.initiators import INITIATOR, Initiator, target_of
 from tests.cluster.linux_lockers import LinuxLockers, ring
 from tests.cluster.old_bed import OldBed
 from tests.cluster.people import add_people, by_smb, nfs_rights, rights, wait_for_status
-from tests.releases import LAST_RELEASE, RELEASE_0_3, RELEASE_0_4, ROOT
+from tests.releases import LAST_RELEASE, RELEASE_0_3, RELEASE_0_4, ROOT, build_release
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(2400)]
 
@@ -66,7 +66,7 @@ HTTPServer(("127.0.0.1", 8080), Handler).serve_forever()
 """
 
 
-def test_nobody_gains_or_loses_access_by_the_upgrade_or_by_going_back():
+def test_nobody_gains_or_loses_access_by_the_upgrade_of_0_3_or_by_going_back_to_0_5():
     with OldBed(RELEASE_0_3, 2, []) as bed:
         address = bed.addresses[0]
         add_lun = f"lun add {target_of(address)} --size 1M --address {address} --initiator {INITIATOR}"
@@ -104,7 +104,9 @@ def test_nobody_gains_or_loses_access_by_the_upgrade_or_by_going_back():
         assert served()[:5] == ["rw - r -", "rw rw - -", "r r - -", "- - - -", "rw rw - -"]
         assert "--option" not in bed.ctl("share add --help")
 
-        change_all(ROOT)
+        before = served()
+        bed.change_all_stopped(ROOT)
+        assert served() == before
         assert "invalid users: colleague" in bed.ctl("dump")
         wait_for_status(bed, "OK")
         bed.ctl("share add new /cluster/new --option 'invalid users=outsider'")
@@ -120,13 +122,9 @@ def test_nobody_gains_or_loses_access_by_the_upgrade_or_by_going_back():
         bed.ctl(f"lun grow {target_of(address)} 1 2M --yes")
         bed.ctl("user add newer --no-password")
         before = rights_by_rule()
-        change_all(bed.old)
-        after = rights_by_rule()
-        assert all(
-            now in ("-", then) or (now == "r" and then != "-")
-            for then, now in zip(before, after, strict=True)
-        )
-        assert {"r", "2000:2000"} <= set(after)
+        assert {"r", "2000:2000"} <= set(before)
+        change_all(build_release(LAST_RELEASE))
+        assert rights_by_rule() == before
         bed.ctl("share set new --comment changed")
         assert rights(bed, "new") == "rw rw rw -"
         wait_for_status(bed, "OK")

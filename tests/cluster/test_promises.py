@@ -16,7 +16,7 @@ from ctdbpy.lab.logins import allow_logins
 from ctdbpy.lab.services import Cluster
 from tests.cluster.cache_stage import OFFICE, PLACE, Stage
 from tests.cluster.json_fields import lost_fields
-from tests.releases import PROMISED, ROOT, build_release
+from tests.releases import ALL, FIRST_RELEASE, PROMISED, ROOT, build_release
 
 pytestmark = [pytest.mark.release, pytest.mark.timeout(1500)]
 
@@ -165,6 +165,31 @@ class Site:
             found.setdefault(name, set()).add(frozenset(re.findall(r"[{,](\w+)=", labels)))
         return found
 
+    def store(self):
+        """Returns the id of the cluster key."""
+        lab = self.lab
+        self.ctl(STORES)
+        for each in lab.path("n0", "/cluster").glob("*.pem"):
+            shutil.copy(each, lab.path("c0", "/etc"))
+        return re.findall(r"(?m)^[^#\s]\S*", lab.path("n1", "/etc/ctdbpy/cluster.key").read_text())[0]
+
+    def check_backups(self, key):
+        lab = self.lab
+        for restore in (
+            "db restore /cluster/kept.backup",
+            "backup restore-db /cluster/backup.tar.gz kept.tdb",
+        ):
+            self.ctl(f"db wipe kept.tdb --yes; {restore} --yes")
+            assert "first" in self.ctl("db get kept.tdb a")
+        self.stop()
+
+        for host in lab.nodes:
+            lab.shell(host, "rm -r /etc/ctdbpy /var/lib/ctdb/*/*")
+        self.ctl("backup restore /cluster/backup.tar.gz --secrets /etc/backup.key --yes", "n0")
+        self.start(ROOT)
+        self.check_records_key_and_grants(key)
+        assert lab.path("n1", "/etc/ctdbpy/cluster.yaml").read_text() == self.cluster_file
+
     def check_records_key_and_grants(self, key):
         assert "first" in self.ctl("db get kept.tdb a; db attach open.tdb")
         assert key in self.ctl("cluster key status")
@@ -180,11 +205,8 @@ def test_a_cluster_keeps_what_it_has_stored_and_answers_as_before(release, tmp_p
     with Lab(nodes=3, clients=1) as lab:
         site = Site(lab, tmp_path)
         site.start(old)
-        site.ctl(STORES)
+        key = site.store()
         site.answers("qualify /cluster --tests names --yes", "n2")
-        for each in lab.path("n0", "/cluster").glob("*.pem"):
-            shutil.copy(each, lab.path("c0", "/etc"))
-        key = re.findall(r"(?m)^[^#\s]\S*", lab.path("n1", "/etc/ctdbpy/cluster.key").read_text())[0]
         old_metrics, old_answers = site.metrics(), site.survey(old)
         site.stop()
 
@@ -201,20 +223,21 @@ def test_a_cluster_keeps_what_it_has_stored_and_answers_as_before(release, tmp_p
                 line: code for line, (code, _) in before.items()
             }
             assert not {line: lost for line in before if (lost := lost_fields(before[line][1], now[line][1]))}
-        for restore in (
-            "db restore /cluster/kept.backup",
-            "backup restore-db /cluster/backup.tar.gz kept.tdb",
-        ):
-            site.ctl(f"db wipe kept.tdb --yes; {restore} --yes")
-            assert "first" in site.ctl("db get kept.tdb a")
-        site.stop()
+        site.check_backups(key)
 
-        for host in lab.nodes:
-            lab.shell(host, "rm -r /etc/ctdbpy /var/lib/ctdb/*/*")
-        site.ctl("backup restore /cluster/backup.tar.gz --secrets /etc/backup.key --yes", "n0")
+
+@pytest.mark.long
+@pytest.mark.parametrize("release", [each for each in ALL if each not in (FIRST_RELEASE, *PROMISED)])
+def test_the_keys_grants_and_backups_of_an_older_release_open(release, tmp_path):
+    """The first release has stored only databases, which `test_upgrade.py` opens."""
+    with Lab(nodes=3, clients=1) as lab:
+        site = Site(lab, tmp_path)
+        site.start(build_release(release))
+        key = site.store()
+        site.stop()
         site.start(ROOT)
         site.check_records_key_and_grants(key)
-        assert lab.path("n1", "/etc/ctdbpy/cluster.yaml").read_text() == site.cluster_file
+        site.check_backups(key)
 
 
 @pytest.mark.parametrize("release", PROMISED)

@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import json
+import re
 import shlex
 import sys
 from collections.abc import Callable
@@ -17,7 +18,16 @@ from ctdbpy.lab.services import Cluster
 from tests.cluster.committer import Committers
 from tests.cluster.history import problems
 from tests.cluster.run import Run
-from tests.releases import RELEASE_WITHOUT_TERMS, ROOT, build_release, copy_package
+from tests.releases import (
+    ALL,
+    FIRST_RELEASE,
+    PROMISED,
+    RELEASE_0_3,
+    RELEASE_0_4,
+    ROOT,
+    build_release,
+    copy_package,
+)
 
 _ADDRESSES = [f"10.78.0.{number}" for number in range(200, 203)]
 _SCRIPT = '#!/bin/sh\necho "$1" >>/tmp/events\n'
@@ -139,7 +149,7 @@ class Rolling:
         for number, host in enumerate(self.lab.nodes):
             other = self.lab.nodes[number - 1]
             # Clients of the node move to other nodes, and continue there.
-            self._clients[host].kill()
+            self.stop_client(host)
             self.run.wait_for_changes(2000, other)
             self.control(host, "node", "drain", "--wait", "--yes")
             self.commit(other)
@@ -157,6 +167,9 @@ class Rolling:
             self.run.wait_for_changes(500, host)
             self.commit(host)
             self.check_commits()
+
+    def stop_client(self, host: str) -> None:
+        self._clients[host].kill()
 
     def control(self, host: str, *words: str) -> str:
         """Run the `ctdbctl` of the host's release."""
@@ -182,13 +195,15 @@ class Rolling:
 
 @pytest.mark.long
 @pytest.mark.timeout(1800)
-def test_an_upgrade_node_by_node_and_back_loses_nothing(first_release: Path) -> None:
+@pytest.mark.parametrize("release", PROMISED)
+def test_an_upgrade_node_by_node_and_back_loses_nothing(release: str) -> None:
+    old = build_release(release)
     with Lab(nodes=3, clients=0) as lab:
-        copy_package(first_release, lab.path("n0", "/cluster/first"))
+        copy_package(old, lab.path("n0", "/cluster/old"))
         copy_package(ROOT, lab.path("n0", "/cluster/new"))
-        rolling = Rolling(lab, "/cluster/first")
+        rolling = Rolling(lab, "/cluster/old")
         rolling.change_to("/cluster/new")
-        rolling.change_to("/cluster/first")
+        rolling.change_to("/cluster/old")
         rolling.run.kill()
         assert list(problems(rolling.run.changes(), rolling.run.finals())) == []
         for host in lab.nodes:
@@ -200,12 +215,13 @@ def test_an_upgrade_node_by_node_and_back_loses_nothing(first_release: Path) -> 
 
 @pytest.mark.long
 @pytest.mark.timeout(1800)
-def test_the_first_release_is_upgraded_to_secure_links_while_clients_write(first_release: Path) -> None:
+def test_a_cluster_without_a_key_is_upgraded_to_secure_links_while_clients_write() -> None:
+    old = build_release(RELEASE_0_4)
     key_file = "/etc/ctdbpy/cluster.key"
     with Lab(nodes=3, clients=0) as lab:
-        copy_package(first_release, lab.path("n0", "/cluster/first"))
+        copy_package(old, lab.path("n0", "/cluster/old"))
         copy_package(ROOT, lab.path("n0", "/cluster/new"))
-        rolling = Rolling(lab, "/cluster/first")
+        rolling = Rolling(lab, "/cluster/old")
 
         def give_key(host: str) -> None:
             """The first node makes the key, and an administrator copies it."""
@@ -235,9 +251,11 @@ def test_the_first_release_is_upgraded_to_secure_links_while_clients_write(first
         rolling.run.kill()
         assert list(problems(rolling.run.changes(), rolling.run.finals())) == []
 
-        # From now on, a node of the first release is left out, and the log says why once.
+        # From now on, a node without the key is left out, and the log says why once.
         rolling.cluster.stop("n2")
-        rolling.cluster.install("n2", "/cluster/first")
+        lab.path("n2", key_file).unlink()
+        conf = lab.path("n2", "/etc/ctdb/ctdb.conf")
+        conf.write_text(conf.read_text().replace("link security = require\n", ""))
         rolling.cluster.start("n2")
         log = rolling.cluster.log("n0")
         wait_until(
@@ -245,6 +263,89 @@ def test_the_first_release_is_upgraded_to_secure_links_while_clients_write(first
         )
         assert log.read_text().count("refused the link with node 2") == 1
         rolling.cluster.wait_healthy(["n0", "n1"])
+
+
+@pytest.mark.timeout(1800)
+@pytest.mark.parametrize(
+    "release",
+    [
+        pytest.param(each, marks=pytest.mark.release if each == RELEASE_0_3 else pytest.mark.long)
+        for each in ALL
+        if each not in PROMISED
+    ],
+)
+def test_an_old_release_is_refused_a_rolling_upgrade_and_upgrades_with_all_nodes_stopped(
+    release: str,
+) -> None:
+    old = build_release(release)
+    version = re.findall(r'__version__ = "(.+)"', (old / "ctdbpy/__init__.py").read_text())[0]
+    with Lab(nodes=3, clients=0) as lab:
+        rolling = Rolling(lab, str(old))
+        cluster = rolling.cluster
+        rolling.commit("n0")
+
+        def start(host: str, tree: Path) -> None:
+            cluster.install(host, str(tree))
+            cluster.start(host)
+
+        def generation() -> str:
+            return re.findall(r"Generation:\S+", cluster.tool("n0", "status").stdout)[0]
+
+        def wait_refused(host: str, pnn: int) -> None:
+            lab.wait_for(
+                host, f"ctdbctl status | tr -s ' \\n' ' ' | grep 'node {pnn} runs release {version}'"
+            )
+
+        # `cluster upgrade` has the new package run this before the first drain. The first release lacks it.
+        if release != FIRST_RELEASE:
+            checked = lab.ctdbctl("n2", "--json", "config", "check", "--local", check=False, timeout_s=120)
+            errors = [each for each in json.loads(checked.stdout)["findings"] if each["level"] == "error"]
+            assert any(f"this host runs ctdbpyd {version}" in each["text"] for each in errors)
+
+        # An administrator upgrades one node all the same. The others serve on.
+        rolling.stop_client("n2")
+        cluster.stop("n2")
+        rolling.run.wait_for_changes(500, "n0")
+        rolling.commit("n0")
+        cluster.wait_healthy(["n0", "n1"])
+        before = generation()
+        start("n2", ROOT)
+        wait_refused("n2", 0)
+        rolling.run.wait_for_changes(2000, "n0")
+        rolling.commit("n0")
+        assert generation() == before
+        assert cluster.hosted("n0") | cluster.hosted("n1") == set(_ADDRESSES) and not cluster.hosted("n2")
+        cluster.stop("n2")
+        start("n2", old)
+        cluster.wait_healthy()
+        rolling.check_commits()
+        rolling.run.kill()
+        assert list(problems(rolling.run.changes(), rolling.run.finals())) == []
+
+        for host in lab.nodes:
+            cluster.stop(host)
+        for host in lab.nodes:
+            start(host, ROOT)
+        cluster.wait_healthy()
+        rolling.check_commits()
+        lab.wait_for("n0", "ctdbctl status --check")
+
+        # A node that returns with the old release is left out until it is upgraded.
+        cluster.stop("n2")
+        rolling.commit("n0")
+        cluster.wait_healthy(["n0", "n1"])
+        before = generation()
+        start("n2", old)
+        wait_refused("n0", 2)
+        rolling.commit("n0")
+        assert generation() == before
+        cluster.stop("n2")
+        start("n2", ROOT)
+        cluster.wait_healthy()
+        rolling.check_commits()
+        lab.wait_for("n0", "ctdbctl status --check")
+        for host in lab.nodes:
+            assert "Traceback" not in cluster.log_end(host, lines=100_000)
 
 
 class Mixed:
@@ -265,17 +366,14 @@ class Mixed:
         self._start(host, release)
         self.lab.wait_for(host, "ctdb runstate RUNNING")
         self._control(host, "node", "resume", "--wait")
-        self.wait_all_well(may_keep_copy=True)
+        self.wait_all_well()
 
-    def change_all_at_once(self, release: Path, *, is_drained: bool = False) -> None:
-        """Stop all nodes and start this release, so that it has only the files that the other one wrote.
-
-        is_drained: The nodes have records of drains, which the old release's `resume` knows nothing of.
-        """
+    def change_all_at_once(self, release: Path) -> None:
+        """Stop all nodes and start this release, so that it has only the files that the other one wrote."""
         self.commits.kill()
         for host in self.lab.nodes:
             self.cluster.stop(host)
-        self._start_all(release, is_drained=is_drained)
+        self._start_all(release)
 
     def kill_a_leader_of_each_release(self) -> None:
         """The node that has run for longest leads next, so each node has its turn."""
@@ -286,46 +384,28 @@ class Mixed:
             self.commits.wait_for_commits(*self._others(leader))
             self.commits.assert_none_lost(*self._others(leader))
             self.cluster.start(leader)
-            self.wait_all_well(may_keep_copy=True)
+            self.wait_all_well()
             spared.discard(self.releases[leader])
             if not spared:
                 return
         pytest.fail(f"no node of {spared} has led")
 
-    def wait_all_well(self, *, may_keep_copy: bool = False) -> None:
-        """Wait until all nodes commit, and none has a warning. Then no commit may be missing.
-
-        may_keep_copy: A node has left during commits, while the cluster had a node without histories.
-        """
+    def wait_all_well(self) -> None:
+        """Wait until all nodes commit, and none has a warning. Then no commit may be missing."""
         self.cluster.wait_healthy()
         self.commits.wait_for_commits(*self.lab.nodes)
-        if may_keep_copy:
-            self._dismiss_unknown_copies()
         for host in self.lab.nodes:
             self.lab.wait_for(host, self._command(host, "status", "--check"), timeout_s=60)
         self.commits.assert_none_lost(*self.lab.nodes)
-
-    def _dismiss_unknown_copies(self) -> None:
-        """A node that leaves during a commit is one commit behind or ahead of the others.
-
-        If it returns without a history, no digest shows that, and its copy is kept although nothing is lost.
-        Source: docs/how-to/upgrade.md, "While releases are mixed".
-        """
-        for host in self.lab.nodes:
-            if any(self.lab.path(host, "/var/lib/ctdb/persistent").glob("*.unknown.*Z")):
-                self._control(host, "db", "dismiss", "--node", host[1:])
 
     def _start(self, host: str, release: Path) -> None:
         self.releases[host] = release
         self.cluster.install(host, str(release))
         self.cluster.start(host)
 
-    def _start_all(self, release: Path, *, is_drained: bool = False) -> None:
+    def _start_all(self, release: Path) -> None:
         for host in self.lab.nodes:
             self._start(host, release)
-        if is_drained:
-            for host in self.lab.nodes:
-                self.lab.wait_for(host, self._command(host, "node", "resume", "--no-wait"))
         self.cluster.wait_healthy()
         self.commits.start(*self.lab.nodes)
         self.wait_all_well()
@@ -346,7 +426,7 @@ class Mixed:
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("nodes", [2, 3], ids=["lock", "majority"])
 def test_no_commit_is_lost_in_an_upgrade_and_back_while_leaders_of_both_releases_die(nodes: int) -> None:
-    old = build_release(RELEASE_WITHOUT_TERMS)
+    old = build_release(RELEASE_0_4)
     with Lab(nodes=nodes, clients=0, cluster="fuse") as lab:
         mixed = Mixed(lab, old)
         for release in (ROOT, old):
@@ -355,8 +435,7 @@ def test_no_commit_is_lost_in_an_upgrade_and_back_while_leaders_of_both_releases
             mixed.kill_a_leader_of_each_release()
             for host in rest:
                 mixed.change(host, release)
-        mixed.change_all_at_once(ROOT, is_drained=True)
-        for release in (old, ROOT):
+        for release in (ROOT, old, ROOT):
             mixed.change_all_at_once(release)
         for host in lab.nodes:
             log = mixed.cluster.log_end(host, lines=100_000)

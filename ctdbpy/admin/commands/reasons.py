@@ -22,7 +22,7 @@ from ctdbpy.client.quorum import profiles_of
 from ctdbpy.client.targets import nodes_of, short_timeout_s, unknown_node_error
 from ctdbpy.conditions import codes
 from ctdbpy.diagnosis.health import verdict
-from ctdbpy.diagnosis.health.older_releases import condition_of
+from ctdbpy.diagnosis.health.reasons import condition_of
 from ctdbpy.diagnosis.health.snapshot import collect
 from ctdbpy.errors import ClientError, NotFound
 from ctdbpy.nas.audit import trail

@@ -14,7 +14,7 @@ from ctdbpy.client.maintenance import maintenance_of
 from ctdbpy.client.names import node_sites
 from ctdbpy.client.targets import short_timeout_s
 from ctdbpy.diagnosis.health.link_security import link_of
-from ctdbpy.diagnosis.health.older_releases import condition_of
+from ctdbpy.diagnosis.health.reasons import condition_of
 from ctdbpy.wire.constants import NodeFlag, flag_names
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.extensions import SUSPENDED, TROUBLE, Reason

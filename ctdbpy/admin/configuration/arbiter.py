@@ -15,7 +15,6 @@ from ctdbpy.admin.configuration import edits
 from ctdbpy.admin.configuration.cluster_keys import generate_key
 from ctdbpy.client.arbiter import probe
 from ctdbpy.client.connection import TimeUp
-from ctdbpy.client.names import format_pnns
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.client.quorum import arbiter_views, profiles_of, quorum_of
 from ctdbpy.config.key_file import MODE, read_keys
@@ -23,7 +22,6 @@ from ctdbpy.config.paths import Paths
 from ctdbpy.config.schema.cluster_file import ClusterFile
 from ctdbpy.config.schema.storage import DLM, mounts_of
 from ctdbpy.config.yaml.text_edits import with_value, without_value
-from ctdbpy.core.quorum import ARBITERS
 from ctdbpy.errors import ClientError, InvalidArgument
 from ctdbpy.system import ssh
 from ctdbpy.wire import arbiter as wire
@@ -77,11 +75,6 @@ def install(paths: Paths, endpoint: str, file: ClusterFile) -> None:
 def add(cluster: Cluster, paths: Paths, endpoint: str) -> None:
     """Have the cluster use this arbiter, and wait until it can vote. Raises ClientError, ConfigError."""
     file = edits.read_file(cluster)
-    profiles = profiles_of(cluster.connection)
-    if older := [pnn for pnn, each in profiles.items() if ARBITERS not in each.features]:
-        raise ClientError(
-            f"cannot add an arbiter: node {format_pnns(older)} runs an older release; upgrade it"
-        )
     check_host(endpoint, file)
     text = with_arbiter(file, endpoint)
     is_new = file.arbiter != endpoint

@@ -18,7 +18,7 @@ from ctdbpy.client.nodes import Cluster
 from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Code
 from ctdbpy.diagnosis.checks.findings import Level
-from ctdbpy.diagnosis.health.older_releases import condition_of
+from ctdbpy.diagnosis.health.reasons import condition_of
 from ctdbpy.diagnosis.health.snapshot import collect
 from ctdbpy.diagnosis.health.verdict import DATA_WAITS, HealthVerdict, Snapshot, evaluate
 from ctdbpy.wire.constants import NodeFlag
@@ -136,7 +136,7 @@ def _code(event: Reason) -> Code:
 
 
 def _identity(event: Reason) -> Hashable:
-    """What a warning and the event that ends it have in common. Older releases cut long texts differently."""
+    """What a warning and the event that ends it have in common. Long texts may be cut differently."""
     condition = condition_of(event)
     warning = condition.because if condition.code == codes.ENDED and condition.because else condition
     return event.pnn, warning.code, tuple(value[:_COMPARED_MAX] for _name, value in warning.facts)

@@ -359,7 +359,7 @@ SETTINGS: tuple[SettingSpec, ...] = (
         "false",
         (
             "Refuse node links from ports above 1023, which any user of a node can open. This release "
-            "connects from lower ports; Debian's ctdbd and ctdbpyd 0.1.0 do not."
+            "connects from lower ports; Debian's ctdbd does not."
         ),
         values.read_boolean,
         is_extension=True,

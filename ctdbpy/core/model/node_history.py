@@ -116,7 +116,7 @@ def new_reason(wall_us: int, pnn: int, source: int, flags: int, kind: str, what:
 
 
 def _as_text(condition: Condition) -> str:
-    """Older releases find the level and the repair of a script's report in its text."""
+    """The text of a script's report has its level and its repair, as the script has printed them."""
     if condition.code == codes.ENDED and condition.because is not None:
         return codes.ENDED(because=codes.NOTE(text=_as_text(condition.because))).text
     return f"{condition.origin}: {format_report(condition)}" if condition.origin else condition.text

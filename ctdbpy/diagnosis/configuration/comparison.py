@@ -20,7 +20,7 @@ from ctdbpy.diagnosis.checks.findings import Finding, Level, doubtful, finding, 
 from ctdbpy.diagnosis.checks.network import diagnose_port
 from ctdbpy.diagnosis.checks.peers import Clocks, clock_ahead_s
 from ctdbpy.diagnosis.checks.registry import Scope, check, run_checks
-from ctdbpy.diagnosis.health import older_releases
+from ctdbpy.diagnosis.health.reasons import condition_of
 from ctdbpy.nas.subject import FIND_OPENED_FOLDERS
 from ctdbpy.runtime.node_actions import ask_nodes
 from ctdbpy.wire.constants import UNKNOWN_PNN, NodeFlag
@@ -146,13 +146,13 @@ def reported_warnings(connection: Connection) -> Iterator[Finding]:
     """Warnings that the nodes report themselves, such as an interface without a link."""
     report = connection.try_ask(Control.GET_REASONS, UNKNOWN_PNN) or ReasonReport()
     for each in report.standing.entries:
-        is_fault = older_releases.condition_of(each).code not in (
+        is_fault = condition_of(each).code not in (
             codes.GRANT_RUNNING,
             codes.NFS_LOCKS_REFUSED,
         )
         if each.kind == TROUBLE and is_fault:
             # The fault is not the configuration's, so it is no error here.
-            condition = replace(older_releases.condition_of(each), level=Level.WARNING)
+            condition = replace(condition_of(each), level=Level.WARNING)
             yield finding(condition, text=f"node {each.pnn}: {condition}", reporters=(each.pnn,))
 
 
@@ -191,7 +191,7 @@ def reported_errors(
     """
     by_finding: dict[Finding, list[int]] = {}
     for pnn, report in reports.items():
-        ignored = older_releases.ignored_notes(report)
+        ignored = report.ignored.splitlines()
         found = [invalid(with_file_name(line, file)) for line in report.problems.splitlines()]
         for line in report.notes.splitlines():
             text = with_file_name(line, file)

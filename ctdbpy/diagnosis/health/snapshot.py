@@ -21,7 +21,7 @@ from ctdbpy.client.risks import risks_in
 from ctdbpy.client.sites import wan_allowance_s
 from ctdbpy.conditions import codes
 from ctdbpy.diagnosis.checks.findings import Finding
-from ctdbpy.diagnosis.health.older_releases import condition_of
+from ctdbpy.diagnosis.health.reasons import condition_of
 from ctdbpy.diagnosis.health.verdict import TRANSIENT_S, Snapshot, evaluate
 from ctdbpy.errors import HostError
 from ctdbpy.host.ip import netlink

@@ -16,7 +16,7 @@ from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Code, Condition, Risk
 from ctdbpy.diagnosis.checks.findings import Cause, Finding, Level, finding, format_nodes
 from ctdbpy.diagnosis.checks.registry import Scope, check, checks_of, run_checks
-from ctdbpy.diagnosis.health.older_releases import condition_of
+from ctdbpy.diagnosis.health.reasons import condition_of
 from ctdbpy.wire.addresses import Iface
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.extensions import FLAGS, SUSPENDED, TROUBLE, Reason

@@ -1,11 +1,8 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """Continuously available SMB shares: the settings that they need on one node, and a check of them.
 
-`ctdbctl` runs 50.samba with these events, and no daemon sends them. Only older releases use the last two.
-
-    check                     print what is wrong with Samba's configuration
-    continuous try SHARE      print the kind of handles that the share can have, or fail with the reason
-    continuous on|off SHARE   the same, and change the settings
+`ctdbctl` runs 50.samba with the event `check`, which prints what is wrong with Samba's configuration. No
+daemon sends it.
 
 Source: docs/how-to/transparent-failover.md.
 """
@@ -60,18 +57,9 @@ _TIMEOUT_S: Final = 20
 _Sections = Mapping[str, Mapping[str, str]]
 
 
-def run(node: Node, event: Event) -> None:
-    """Handle an event. Raises ServiceError on failure."""
-    if event.name == "check":
-        _check_configuration(node)
-        return
-    action, name = event.arguments
-    is_on = action != "off"
-    if action == "try":
-        kind = check(node, name, is_on=is_on)
-    else:
-        kind, _ = change(node, name, is_on=is_on)
-    node.output.append(kind)
+def run(node: Node, _event: Event) -> None:
+    """Handle the event `check`. Raises ServiceError on failure."""
+    _check_configuration(node)
 
 
 def check(node: Node, name: str, *, is_on: bool, durable: bool = False) -> str:

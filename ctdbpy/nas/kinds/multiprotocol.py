@@ -78,7 +78,7 @@ def _lock_conflicts(share: Share, export: Export) -> Iterator[Conflict]:
 
 
 def _snapshot_conflicts(share: Share, export: Export) -> Iterator[Conflict]:
-    """Release 0.3 knows only the share's schedule, and would delete the other snapshots."""
+    """Releases 0.4 and 0.5 refuse a document with such a pair."""
     if share.snapshots and not snapshot_schedule.includes(share.snapshots, export.snapshots):
         text = f"cannot keep more snapshots for {export} than for {share}: they have the same ones"
         yield share.key, text

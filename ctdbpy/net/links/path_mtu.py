@@ -43,7 +43,7 @@ POLL_INTERVAL_S: Final = 0.1
 PROBE_INTERVAL_S: Final = 1.0
 #: How long a loss report is valid. A node repeats it with each failed probe, about once a second.
 REPORT_TTL_S: Final = 5.0
-#: Minimum and maximum backoff after an unanswered loss report. ctdbd and earlier releases mistake a report
+#: Minimum and maximum backoff after an unanswered loss report. ctdbd mistakes a report
 #: for a link that breaks at once. This release, too, drops a report while it closes a link.
 REPORT_BACKOFF_S: Final = (1.0, 60.0)
 

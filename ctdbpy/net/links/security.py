@@ -53,7 +53,7 @@ class TlsPolicy:
         """True if the next connection to a node should use TLS."""
         return self.is_required or (
             bool(self.keys)
-            # An older release mistakes a ClientHello for the start of a long packet, and waits for the rest.
+            # ctdbd mistakes a ClientHello for the start of a long packet, and waits for the rest.
             and (self.shares_key(peer) or (peer.key_ids is None and self.setting is LinkSecurity.PREFER))
         )
 

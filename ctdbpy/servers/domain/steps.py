@@ -161,12 +161,6 @@ def store_settings(node: Node, *, record: Membership, is_member: bool) -> None:
     settings.store(record, is_member=is_member)
 
 
-def apply(node: Node, *, record: Membership) -> None:
-    """`node.apply` for the commands of older releases."""
-    membership.validate(record)
-    follower.apply(node, record)
-
-
 def follow(node: Node) -> None:
     """See `node.follow`."""
     follower.follow(node, membership.read(node))

@@ -65,7 +65,6 @@ REGISTER_NAME: Final = Action("domain.register", lambda: steps.register, script=
 FREE_NAME: Final = Action("domain.free-name", lambda: steps.free_name, script="49.winbind")
 PLAN_SETTINGS: Final = Action("domain.plan-settings", lambda: steps.plan_settings, script="49.winbind")
 STORE_SETTINGS: Final = Action("domain.store-settings", lambda: steps.store_settings, script="49.winbind")
-APPLY_MEMBERSHIP: Final = Action("domain.apply", lambda: steps.apply, script="49.winbind")
 FOLLOW_MEMBERSHIP: Final = Action("domain.follow", lambda: steps.follow, script="49.winbind")
 RECONNECT_WINBIND: Final = Action("domain.reconnect", lambda: steps.reconnect, script="49.winbind")
 CHECK_MEMBERSHIP: Final = Action("domain.check", lambda: steps.check, script="49.winbind")

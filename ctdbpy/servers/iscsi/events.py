@@ -243,9 +243,9 @@ def _check_portal(
         case "failed":
             raise ServiceError(portal["reason"])
         case "starting" if portal["failures"] > 1:
-            # A tgtd that is being retried is not healthy. The first release reports no `failure`.
+            # A tgtd that is being retried is not healthy.
             raise ServiceError(
-                portal.get("failure") or f"cannot serve '{address}': its tgtd failed several times in a row"
+                portal["failure"] or f"cannot serve '{address}': its tgtd failed several times in a row"
             )
         case "waiting":
             # Only warn: moving the address would not help, as another node would wait for the same lock.
@@ -262,9 +262,7 @@ def _check_portal(
             health.discover(WILDCARDS.get(address, address), PORT, timeout_s=timeout_s)
             if portal["reason"]:
                 node.warnings.append(portal["reason"])  # A new LUN could not be added yet.
-            # Supervisors of earlier releases report no lockers: their tgtd has all locks.
-            files = (lun.file for target in targets for lun in target.luns)
-            for file, pid in portal.get("lockers", dict.fromkeys(files, portal["pid"])).items():
+            for file, pid in portal["lockers"].items():
                 if file not in without:
                     _check_lock(address, file, pid)
         case _:

@@ -18,8 +18,6 @@ def run(node: Node, event: Event) -> None:
             process.run(node, event.arguments)
         case "evict":
             _evict(node, event.arguments)
-        case "add-client" | "del-client" | "notify" | "reclaim" | "watch":
-            pass  # Callouts and helpers of earlier releases send these. The hand-over does their work.
         case _:
             raise ServiceError(f"cannot do '{event.name}': it must be handover or evict")
 

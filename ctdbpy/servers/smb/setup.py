@@ -66,16 +66,6 @@ def inspect(node: Node) -> SambaState:
     )
 
 
-def configure(_node: Node, *, netbios_name: str, registry_globals: bool) -> bool:
-    """`configure_node` for the commands of older releases."""
-    return configure_node(netbios_name=netbios_name, registry_globals=registry_globals)
-
-
-def revert(_node: Node) -> bool:
-    """`revert_node` for the commands of older releases."""
-    return revert_node()
-
-
 def restart(node: Node, *, start: bool) -> None:
     """Restart smbd, or only stop it. A reload cannot turn clustering on or off."""
     with checks.locked(node.state_dir("monitor") / "samba"):

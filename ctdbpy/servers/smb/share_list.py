@@ -8,7 +8,6 @@ import socket
 from typing import NotRequired, TypedDict
 
 from ctdbpy.config.schema.storage import CEPHFS
-from ctdbpy.errors import ServiceError
 from ctdbpy.runtime import addresses
 from ctdbpy.runtime.node import Node
 from ctdbpy.servers.smb import configuration_cache, direct_shares, smbd
@@ -80,14 +79,6 @@ def server_name(node: Node) -> str:
     return member_name(node) or next(
         (e for e in addresses.public(node) if ":" not in e), socket.gethostname()
     )
-
-
-def reload(node: Node, *, removed: str = "") -> None:
-    """For the commands of older releases, which change the registry themselves."""
-    sections = configuration_cache.read_now(node).sections
-    if removed.lower() in map(str.lower, sections) or "*" in removed:
-        raise ServiceError(f"cannot close {removed!r}: it is not a share that was removed")
-    smbd.reload_shares(node, removed=[removed] if removed else [])
 
 
 def _describe(

@@ -49,13 +49,7 @@ CLOSE_HANDLES: Final = Action("clients.close", lambda: actions.close_handles, sc
 READ_PATHS: Final = Action("clients.paths", lambda: actions.read_paths, needs_trust=False)
 
 INSPECT_SAMBA: Final = Action("samba.inspect", lambda: setup.inspect, script="50.samba", needs_trust=False)
-CONFIGURE_SAMBA: Final = Action("samba.configure", lambda: setup.configure, script="50.samba")
-REVERT_SAMBA: Final = Action("samba.revert", lambda: setup.revert, script="50.samba")
-RESTART_SAMBA: Final = Action("samba.restart", lambda: setup.restart, script="50.samba")
 LIST_SHARES: Final = Action("shares.list", lambda: share_list.list_, script="50.samba", needs_trust=False)
-RELOAD_SHARES: Final = Action(
-    "shares.reload", lambda: share_list.reload, script="50.samba", needs_trust=False
-)
 RELEASE_FILE_IDS: Final = Action(
     "smbd.release", lambda: smbd.release_file_ids, script="50.samba", needs_trust=False
 )

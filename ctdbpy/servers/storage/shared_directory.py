@@ -24,7 +24,6 @@ from typing import Final, NamedTuple, Protocol
 
 from ctdbpy.config.schema import mounts
 from ctdbpy.errors import ServiceError
-from ctdbpy.runtime.node import Node
 from ctdbpy.servers.facts.directories import (
     DirectoryView,
     normalize,
@@ -237,13 +236,6 @@ def mark(path: str, token: int, markers: ExitStack) -> None:
     except OSError as error:
         if error.errno != errno.EROFS:
             raise ServiceError(f"cannot write to '{marker.parent}': {error.strerror}") from None
-
-
-def inspect(
-    _node: Node, *, path: str, token: int, owner: str, group: str, default_group: str
-) -> DirectoryView:
-    """`view` for the commands of older releases."""
-    return view(path, token, owner, group, default_group, is_strict=True)
 
 
 def view(

@@ -133,8 +133,7 @@ def _measure_on_peers(node: Node, paths: list[str], only: Collection[int] | None
             answers = ask_nodes(connection, peers, MEASURE_SPACE.name, {"paths": paths}, _TIMEOUT_S)[0]
     except ClientError:
         return []
-    # The first release with this action does not say whether a file system is mounted.
-    return [answer for answer in answers.values() if all("is_on_root" in each for each in answer)]
+    return list(answers.values())
 
 
 def read_space(path: str) -> Space:

@@ -39,5 +39,4 @@ LIST_FAILED_DIRECTORIES: Final = Action(
     "availability.failed", lambda: availability.list_failed, needs_trust=False
 )
 INSPECT_BRICKS: Final = Action("bricks.inspect", lambda: bricks.inspect, needs_trust=False)
-INSPECT_DIRECTORY: Final = Action("directory.inspect", lambda: shared_directory.inspect, needs_trust=False)
 MEASURE_SPACE: Final = Action("space.measure", lambda: space.measure, needs_trust=False)

@@ -51,16 +51,21 @@ class Stage:
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
             text=True,
-            env={
-                "PATH": f"{self._tools}:{os.environ['PATH']}",
-                "CTDB_BASE": str(self.base),
-                "CTDB_SCRIPT_VARDIR": str(self.state),
-                "CTDB_SYS_ETCDIR": str(self.base),
-                "CTDB_SOCKET": str(self.home / "ctdbd.socket"),
-                "CTDBPY_PYTHON": sys.executable,
-                "PYTHONPATH": str(ROOT),
-            },
+            env=self.environ,
         )
+
+    @property
+    def environ(self) -> dict[str, str]:
+        """The variables that lead a script to this directory."""
+        return {
+            "PATH": f"{self._tools}:{os.environ['PATH']}",
+            "CTDB_BASE": str(self.base),
+            "CTDB_SCRIPT_VARDIR": str(self.state),
+            "CTDB_SYS_ETCDIR": str(self.base),
+            "CTDB_SOCKET": str(self.home / "ctdbd.socket"),
+            "CTDBPY_PYTHON": sys.executable,
+            "PYTHONPATH": str(ROOT),
+        }
 
     def asked(self) -> list[str]:
         """The calls of stubs in the last run, in order."""

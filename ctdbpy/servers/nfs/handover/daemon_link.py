@@ -35,13 +35,12 @@ from ctdbpy.wire.srvids import (
     SRVID_SET_NODE_FLAGS,
 )
 
-_SRVID_HOLD: Final = SRVID_NFSD_RANGE | 2
+#: The number 2 is reserved: releases 0.4 and 0.5 send it.
 _SRVID_REPORT: Final = SRVID_NFSD_RANGE | 3
 _SRVID_LOCK_CONNECTIONS: Final = SRVID_NFSD_RANGE | 4
 _CLUSTER_SRVIDS: Final = (SRVID_RECONFIGURE, SRVID_SET_NODE_FLAGS)
 _SRVIDS: Final = (
     database.SRVID_CHANGED,
-    _SRVID_HOLD,
     _SRVID_REPORT,
     _SRVID_LOCK_CONNECTIONS,
     SRVID_NFS_REQUESTS_HELD,
@@ -107,8 +106,6 @@ class DaemonLink:
 
     def send_report(self, report: Report) -> None:
         self._broadcast(_SRVID_REPORT, [self.pnn, asdict(report)])
-        if report.needs_grace:
-            self._broadcast(_SRVID_HOLD, self.pnn)
 
     def send_lock_connections(self, clients: Collection[tuple[str, int]]) -> None:
         self._broadcast(_SRVID_LOCK_CONNECTIONS, sorted(clients))
@@ -131,8 +128,6 @@ class DaemonLink:
             if self._cluster and pnn not in self._cluster.nodes:
                 self.poll()
             self._post(inputs.ReportReceived(int(pnn), decode_report(fields)))
-        elif message.srvid == _SRVID_HOLD and message.data == b"hold":
-            self._post(inputs.HoldReceived())
         elif message.srvid == _SRVID_LOCK_CONNECTIONS:
             self.lock_connections = [(str(host), int(port)) for host, port in json.loads(message.data)]
         elif message.srvid == SRVID_NFS_REQUESTS_HELD:

@@ -8,7 +8,7 @@
     client@CLIENT@SERVER    the same without a lock node, at the public address SERVER; a time
     version-4@PNN           JSON: the NFSv4 clients of all roles of a node
 
-Release 0.3 reads and writes all but the first.
+A database of release 0.3 has all but the first. Releases 0.4 and 0.5 read and write them all.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ from ctdbpy.wire.constants import BROADCAST_CONNECTED, DbFlag
 from ctdbpy.wire.srvids import SRVID_NFSD_RANGE
 
 NAME: Final = "ctdb_nfs.tdb"
-#: A message to all nodes after each change. Release 0.3 sends it for a new lock node.
+#: A message to all nodes after each change.
 SRVID_CHANGED: Final = SRVID_NFSD_RANGE | 1
 #: The limit of each version's clients in a role. Each costs space on all nodes, and work in a failover.
 CLIENTS_MAX: Final = 10_000

@@ -47,7 +47,7 @@ from ctdbpy.servers.nfs.sentinel_locks import Sentinel
 _log = logging.getLogger(__name__)
 
 #: The database is read after each announced change, and also at an interval. That is shorter during a
-#: hand-over, and if a peer may run release 0.3, which announces few of its changes.
+#: hand-over.
 _READ_S, _READ_BUSY_S, _READ_SOON_S = 30.0, 5.0, 0.5
 _REQUEST_TIMEOUT_S: Final = 60.0
 _REQUEST_BYTES_MAX: Final = 1 << 20
@@ -145,8 +145,6 @@ class HandoverProcess:
         self._read_error = ""
         self._is_idle = False
         self._machine = Handover(self._link.pnn, time.monotonic(), time.time_ns())
-        # After an upgrade of the package, this has the helper of release 0.3 give up its sentinel locks.
-        (node.state / "nfs-reclaim" / "wanted").unlink(missing_ok=True)
 
     def run(self) -> None:
         """Step the machine until it exits. Raises what a thread has raised."""
@@ -163,7 +161,7 @@ class HandoverProcess:
         self._firewall.close()
 
     def _is_in_use(self) -> bool:
-        """False after 60.nfs was disabled, or release 0.3 was installed, whose scripts do the work."""
+        """False after 60.nfs was disabled, or the package was removed."""
         is_enabled = time.monotonic() < self._asked_s + _UNUSED_S or self._node.is_enabled("60.nfs")
         return is_enabled and os.path.exists(_PACKAGE_FILE)
 

@@ -28,7 +28,7 @@ from ctdbpy.servers.facts.locations import Share
 from ctdbpy.servers.facts.nfs_servers import ConfiguredExport
 from ctdbpy.servers.nfs import host_names
 from ctdbpy.servers.nfs.client_names import host_of, owner_of
-from ctdbpy.servers.nfs.export_table import Export, rules_of
+from ctdbpy.servers.nfs.export_table import Export
 from ctdbpy.servers.nfs.local_state import is_forwarding
 from ctdbpy.servers.nfs.nesting import second_id
 from ctdbpy.servers.nfs.servers import (
@@ -42,7 +42,7 @@ from ctdbpy.servers.nfs.servers import (
 from ctdbpy.servers.nfs.servers.base import LOCALHOST, NLM_SM_NOTIFY, Holder, NfsServer, ServerProfile
 from ctdbpy.servers.nfs.servers.counters import ReclaimCounts, StateCounts
 from ctdbpy.servers.nfs.servers.ganesha_clients import TAKEOVER_ADDRESS, ClientList
-from ctdbpy.servers.nfs.servers.ganesha_configuration import GaneshaConfiguration, with_port_default
+from ctdbpy.servers.nfs.servers.ganesha_configuration import GaneshaConfiguration, without_port_default
 from ctdbpy.servers.nfs.servers.ganesha_dbus import CallRefused, GaneshaBus
 from ctdbpy.servers.nfs.servers.ganesha_loader import ExportLoader
 from ctdbpy.servers.nfs.servers.ganesha_syntax import FALSE_WORDS
@@ -507,20 +507,13 @@ class Ganesha(NfsServer):
         if adopted := {each.id for each in ganesha_exports.blocks(exports) if "options" in each.export}:
             files = self.configuration_by_hand().files
             base.edit_files(files, lambda text: hand_made.retire_ganesha(text, adopted))
-        is_wanted = self._needs_port_default(exports)
-        base.edit_files([self.config_file], partial(with_port_default, is_wanted=is_wanted))
+        base.edit_files([self.config_file], without_port_default)
 
     def has_written(self, exports: list[Export]) -> bool:
         return base.read_optional(self._exports_file).startswith(self._format(exports))
 
-    @property
-    def demands_privileged_ports(self) -> bool:
-        """Whether a managed export does, of a client other than its own node."""
-        lines = base.read_optional(self._exports_file).splitlines()
-        return any("PrivilegedPort = true" in each and f"= {LOCALHOST};" not in each for each in lines)
-
     def _format(self, exports: list[Export]) -> str:
-        # A running server keeps the default of `with_port_default` after it has left the file.
+        # A running server keeps the default of `without_port_default` after it has left the file.
         is_by_hand = self.configuration_by_hand().has_export_settings
         addresses = _ADDRESSES.read(self.node) or {}
         return ganesha_exports.format_blocks(exports, addresses, default_port=None if is_by_hand else False)
@@ -532,11 +525,6 @@ class Ganesha(NfsServer):
         addresses = {name: known.get(name) or host_names.resolve(name) for name in names}
         if addresses != known:
             _ADDRESSES.write(self.node, addresses)
-
-    def _needs_port_default(self, exports: list[Export]) -> bool:
-        """See `with_port_default`. What was configured by hand is left to `nfs.downgrade`."""
-        is_wanted = any(rule.privileged_port for each in exports for rule in rules_of(each))
-        return is_wanted and not self.configuration_by_hand().has_export_settings
 
     def read_back(self, exports: list[Export]) -> dict[int, str]:
         """The server must have loaded the present rules of these exports; see `_unsafe_to_display`."""

@@ -285,11 +285,9 @@ class GaneshaConfiguration:
         return self._read(path, outer)
 
 
-def with_port_default(text: str, *, is_wanted: bool) -> str:
-    """Add or remove a line of ganesha.conf, without which release 0.3 would admit calls from any port."""
-    if not is_wanted:
-        return re.sub(rf"{re.escape(_PORT_DEFAULT)}\r?\n?", "", text)
-    return text if _PORT_DEFAULT in text else f"{text.rstrip()}\n{_PORT_DEFAULT}\n"
+def without_port_default(text: str) -> str:
+    """Remove the line that releases 0.4 and 0.5 add to ganesha.conf."""
+    return re.sub(rf"{re.escape(_PORT_DEFAULT)}\r?\n?", "", text)
 
 
 def _files(target: Path) -> list[Path]:

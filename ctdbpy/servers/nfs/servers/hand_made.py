@@ -99,32 +99,10 @@ def retire_ganesha(text: str, export_ids: Collection[int]) -> str:
     return text
 
 
-def require_ports(text: str, *, adds_defaults: bool) -> str:
-    """Make privileged ports the default, and let the exports of this file go on without them.
-
-    adds_defaults: no file has a block EXPORT_DEFAULTS, so this one gets it.
-    """
-    for block in reversed(parse(text).blocks):
-        is_default, own = block.name == "export_defaults", block.own("privilegedport")
-        if is_default and own:
-            start, end = own.span
-            text = f"{text[:start]}true{_PORT_MARK}, was {text[start:end]}\n{text[end:]}"
-        elif is_default or (block.name == "export" and not own):
-            setting = f" PrivilegedPort = {str(is_default).lower()};{_PORT_MARK}\n"
-            text = text[: block.body] + setting + text[block.body :]
-    return text + f"\nEXPORT_DEFAULTS {{ PrivilegedPort = true; }}{_PORT_MARK}\n" * adds_defaults
-
-
 def restore_ports(text: str) -> str:
-    """Undo `require_ports`."""
+    """Take back the edits that release 0.4 or 0.5 has made when it gave way to 0.3."""
     added = r"(?:\nEXPORT_DEFAULTS \{ PrivilegedPort = true; \}| PrivilegedPort = \w+;)"
     return re.sub(rf"(?:{added}{_PORT_MARK}|true{_PORT_MARK}, was (\S+))\r?\n", r"\1", text)
-
-
-def default_port(text: str) -> bool | None:
-    """Whether EXPORT_DEFAULTS demands a privileged port; None without such a block."""
-    blocks = parse(text).named("export_defaults")
-    return blocks[0].values.get("privilegedport", "").lower() in TRUE_WORDS if blocks else None
 
 
 def commented(text: str) -> str:

@@ -6,22 +6,24 @@ from __future__ import annotations
 import pytest
 
 from ctdbpy.api.web.timeline import replay
+from ctdbpy.conditions import codes
+from ctdbpy.core.model.node_history import new_reason
 from ctdbpy.diagnosis.health.verdict import Snapshot
 from ctdbpy.wire.constants import NodeFlag
-from ctdbpy.wire.structures import NodeEntry, Reason, SockAddr
-from ctdbpy.wire.text import reason_text
+from ctdbpy.wire.structures import NodeEntry, SockAddr
 
-ALONE = "1 of 3 nodes is up, 2 are needed"
+ALONE = codes.NO_QUORUM(up=1, total=3, needed=2, node=0, absent=[1, 2])
 FINE = "OK: OK OK OK"
 
 
-def own(second, pnn, kind, text, flags=0):
-    return Reason(second * 10**6, pnn, pnn, flags, kind, reason_text(text))
+def own(second, pnn, kind, what, flags=0):
+    return new_reason(second * 10**6, pnn, pnn, flags, kind, what)
 
 
 def link(second, source, pnn, *, is_up):
     flags = NodeFlag.UNHEALTHY | (0 if is_up else NodeFlag.DISCONNECTED)
-    return Reason(second * 10**6, pnn, source, flags, "flags", "its link is up" if is_up else "it is silent")
+    why = codes.LINK_UP() if is_up else codes.NODE_SILENT()
+    return new_reason(second * 10**6, pnn, source, flags, "flags", why)
 
 
 def all_links(second, pnn, *, is_up):
@@ -43,7 +45,7 @@ def story(*events, asked=0, healthy=(0, 1, 2), **facts):
 @pytest.mark.parametrize("asked", [0, 2])
 def test_a_node_that_was_cut_off_does_not_speak_for_the_others(asked):
     cut = [*all_links(10, 2, is_up=False), own(10, 2, "suspended", ALONE)]
-    back = [*all_links(20, 2, is_up=True), own(20, 2, "suspended", "serves again")]
+    back = [*all_links(20, 2, is_up=True), own(20, 2, "suspended", codes.RESUMED())]
     assert story(*cut, *back, asked=asked) == [FINE, "WARNING: OK OK ERROR", FINE]
 
 
@@ -52,10 +54,10 @@ def test_the_last_view_of_a_dead_node_does_not_hide_an_outage():
         *(link(10, pnn, 2, is_up=False) for pnn in (0, 1)),
         link(20, 0, 1, is_up=False),
         own(20, 0, "suspended", ALONE),
-        *(own(30, pnn, "flags", "the node has just started") for pnn in (1, 2)),
+        *(own(30, pnn, "flags", codes.NODE_STARTING()) for pnn in (1, 2)),
         *all_links(30, 1, is_up=True),
         *all_links(30, 2, is_up=True),
-        own(30, 0, "suspended", "serves again"),
+        own(30, 0, "suspended", codes.RESUMED()),
     ) == [FINE, "WARNING: OK OK ERROR", "ERROR: ERROR UNKNOWN UNKNOWN", FINE]
 
 
@@ -66,8 +68,9 @@ def test_maintenance_is_no_problem_until_no_node_is_left():
 
 
 def test_a_warning_ends_although_its_text_was_changed_or_cut():
-    texts = {10: "at 91 %", 20: "x" * 2000, 30: "over: " + "x" * 2000}
-    periods = story(*(own(second, 1, "trouble", text) for second, text in texts.items()))
+    first, long = (codes.REPORTED_TEXT(text=text) for text in ("at 91 %", "x" * 2000))
+    warnings = {10: first, 20: long, 30: codes.ENDED(because=codes.REPORTED_TEXT(text="x" * 1000))}
+    periods = story(*(own(second, 1, "trouble", each) for second, each in warnings.items()))
     assert periods == [FINE, "WARNING: OK WARNING OK", "WARNING: OK WARNING OK", FINE]
 
 
@@ -76,7 +79,7 @@ def test_the_last_period_is_the_present_verdict():
 
 
 def levels_of_a_start(*events):
-    started = [own(1, pnn, "flags", "the node has just started", NodeFlag.UNHEALTHY) for pnn in range(3)]
+    started = [own(1, pnn, "flags", codes.NODE_STARTING(), NodeFlag.UNHEALTHY) for pnn in range(3)]
     linked = [*all_links(10, 1, is_up=True), *all_links(10, 2, is_up=True)]
     checked = [own(100 + 20 * pnn, pnn, "flags", "healthy") for pnn in range(3)]
     return [each.partition(":")[0] for each in story(*started, *linked, *events, *checked, healthy=())]
@@ -92,5 +95,7 @@ def test_a_start_that_fails_is_an_outage():
 
 
 def test_a_node_that_still_starts_hides_no_outage():
-    full = "50.samba: clients cannot work: full"
-    assert "ERROR" in levels_of_a_start(own(125, 0, "trouble", full), own(130, 0, "trouble", f"over: {full}"))
+    full = codes.FILE_SYSTEM_FULL(what="the share directory", path="/a", more="")
+    assert "ERROR" in levels_of_a_start(
+        own(125, 0, "trouble", full), own(130, 0, "trouble", codes.ENDED(because=full))
+    )

@@ -20,7 +20,6 @@ from ctdbpy.store.tdb import Tdb
 from ctdbpy.wire.constants import UNKNOWN_PNN, DbFlag
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.records import RecordHeader
-from tests.releases import RELEASE_0_3, build_release
 from tests.unit.daemon.conftest import PATIENT_NODE, wait_until
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(900)]
@@ -219,17 +218,3 @@ def test_damage_at_a_remote_site_is_repaired(make):
     flip(remote)
     wait_until(lambda: is_sound(remote), "the repair")
     assert is_sound(main) and list(path(remote).parent.glob("*.corrupted.*"))
-
-
-@pytest.mark.parametrize("old", [0, 1])
-def test_beside_an_earlier_release_the_sound_copy_of_the_leader_wins(make, old):
-    damaged, leader = daemons = make(2)
-    release = f"import sys; sys.path.insert(0, {str(build_release(RELEASE_0_3))!r})\n"
-    program = release + "from ctdbpy.daemon.start import main; sys.exit(main())"
-    for each in (leader, damaged):
-        each.start(program=("-c", program if each.pnn == old else HASTY))
-    fill(daemons)
-    flip(damaged)
-    recover(daemons)
-    assert is_sound(damaged) and is_sound(leader)
-    assert "recovery done" in leader.log().rpartition("recovery mode ACTIVE")[2]

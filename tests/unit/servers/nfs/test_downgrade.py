@@ -1,59 +1,43 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""What release 0.3 finds in a ganesha.conf that was written by hand."""
+"""What releases 0.4 and 0.5 have put into ganesha.conf for the way back to 0.3 is taken out again."""
 
 from __future__ import annotations
 
 import pytest
 
 from ctdbpy.runtime.node import Node
-from ctdbpy.servers.nfs.servers import hand_made
 from ctdbpy.servers.nfs.servers.ganesha import Ganesha
 from ctdbpy.services.nfs import downgrade
 
 MANAGED = {"path": "/m", "export_id": 1000, "clients": ["*"], "read_only": False, "root_squash": True}
-DEFAULTS = [
-    "",
-    "Export_Defaults # {\r\n{ Squash = all }\r\n",
-    "EXPORT_DEFAULTS { privilegedport=No; }",
-    "EXPORT_DEFAULTS { PrivilegedPort = true; }",
-]
 
 
-def export(number, setting=""):
-    return (
-        f"EXPORT {{ Export_Id = {number}; Path = /p; Access_Type = RW; {setting} FSAL {{ Name = VFS; }} }}\n"
-    )
+def server_with(main):
+    return Ganesha(Node.from_environment({"CTDB_GANESHA_CONF": str(main)}))
 
 
-def server_with(directory, defaults, managed):
-    (directory / "more.conf").write_text(export(2, "PrivilegedPort = yes;") + export(3) + defaults)
-    (main := directory / "ganesha.conf").write_text(f"{export(1)}%include more.conf\n")
-    server = Ganesha(Node.from_environment({"CTDB_GANESHA_CONF": str(main)}))
-    server.write_exports([managed])
-    return server
+@pytest.mark.parametrize(
+    ("edited", "original"),
+    [
+        ("EXPORT { PrivilegedPort = false; # for ctdbpy 0.3\n Path = /p; }", "EXPORT { Path = /p; }"),
+        ("# mine\n\nEXPORT_DEFAULTS { PrivilegedPort = true; } # for ctdbpy 0.3\n", "# mine\n"),
+        (
+            "EXPORT_DEFAULTS { privilegedport=true # for ctdbpy 0.3, was No\n; }",
+            "EXPORT_DEFAULTS { privilegedport=No; }",
+        ),
+    ],
+)
+def test_the_edits_of_files_by_hand_are_undone(tmp_path, edited, original):
+    (tmp_path / "more.conf").write_text(edited)
+    (main := tmp_path / "ganesha.conf").write_text("%include more.conf\n")
+    downgrade.undo(server_with(main))
+    assert (tmp_path / "more.conf").read_text() == original
 
 
-def contents(directory):
-    return {each: each.read_bytes() for each in directory.iterdir()}
-
-
-@pytest.mark.parametrize("defaults", DEFAULTS)
-def test_only_exports_without_a_value_of_their_own_inherit_the_demand_and_all_is_undone(tmp_path, defaults):
-    def demands(*numbers):
-        text = server.configuration_by_hand().text + export(1000)
-        return [hand_made.read_ganesha(text, each, "/p")["privileged_port"] for each in numbers]
-
-    server = server_with(tmp_path, defaults, MANAGED | {"privileged_port": True})
-    files, by_hand = contents(tmp_path), demands(1, 2, 3)
-    for _ in range(2):
-        downgrade.prepare(server)
-        assert demands(1, 2, 3, 1000) == [*by_hand, True]
-    downgrade.undo(server)
-    assert contents(tmp_path) == files
-
-
-def test_nothing_is_edited_for_exports_that_admit_any_port(tmp_path):
-    server = server_with(tmp_path, "", MANAGED | {"fsal": {"Name": "CEPH", "Path": "/"}})
-    files = contents(tmp_path)
-    downgrade.prepare(server)
-    assert contents(tmp_path) == files
+def test_the_line_for_managed_exports_is_removed_and_they_keep_their_demand(tmp_path):
+    main = tmp_path / "ganesha.conf"
+    main.write_text("EXPORT_DEFAULTS { PrivilegedPort = true; }  # For going back to ctdbpy 0.3.\n")
+    server = server_with(main)
+    server.write_exports([MANAGED | {"privileged_port": True}])
+    assert "EXPORT_DEFAULTS" not in main.read_text()
+    assert "\n    PrivilegedPort = true;" in server.configuration().text

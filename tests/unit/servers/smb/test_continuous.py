@@ -7,13 +7,16 @@ import shutil
 
 import pytest
 
+from ctdbpy.errors import ServiceError
+from ctdbpy.nas.hosts.continuous import change, check
+from ctdbpy.runtime.node import Node
 from tests.unit.runtime.stage import Stage
 
 SMB_CONF = "[global]\n[Machines]\npath = /srv/machines\nposix locking = yes"
 
 
 @pytest.fixture
-def stage(tmp_path):
+def stage(tmp_path, monkeypatch):
     """This machine's testparm, on an smb.conf of the test. smbd does not run."""
     stage = Stage(tmp_path)
     (tmp_path / "smb.conf").write_text(SMB_CONF)
@@ -21,11 +24,21 @@ def stage(tmp_path):
     stage.stub("smbd", f"echo '   CONFIGFILE: {tmp_path}/smb.conf'")
     stage.stub("net")
     stage.stub("systemctl", "exit 3")
+    monkeypatch.setenv("PATH", stage.environ["PATH"])
     return stage
 
 
 def run(stage, *words):
     return stage.run("50.samba", *words, CTDB_SERVICE_MANAGER="systemd")
+
+
+def refusal(stage, step, share):
+    """Have `continuous.check` or `change` turn it on for a share. Returns the error, "" if there is none."""
+    try:
+        step(Node.from_environment(stage.environ | {"CTDB_SERVICE_MANAGER": "systemd"}), share, is_on=True)
+    except ServiceError as error:
+        return str(error)
+    return ""
 
 
 def enable(stage, script):
@@ -39,7 +52,7 @@ def test_smb_conf_keeps_its_text_and_gets_one_include(stage, newline):
     before = SMB_CONF.replace("\n", newline).encode()
     (stage.home / "smb.conf").write_bytes(before)
     for _ in range(2):
-        assert run(stage, "continuous", "on", "machines")[0] == 0
+        assert not refusal(stage, change, "machines")
     after = (stage.home / "smb.conf").read_bytes()
     assert after.startswith(before) and after.count(b"include") == 1
     assert "posix locking = No" in (stage.state / "samba/smb.conf").read_text().partition("[Machines]")[2]
@@ -47,18 +60,17 @@ def test_smb_conf_keeps_its_text_and_gets_one_include(stage, newline):
 
 @pytest.mark.programs("testparm")
 def test_a_share_and_a_global_setting_may_be_added_behind_the_include(stage):
-    run(stage, "continuous", "on", "machines")
+    assert not refusal(stage, change, "machines")
     with (stage.home / "smb.conf").open("a") as file:
         file.write("workgroup = LATER\n[later]\npath = /srv/later\n")
-    assert run(stage, "continuous", "on", "later")[0] == 0
+    assert not refusal(stage, change, "later")
     shown = (stage.state / "samba/smb.conf").read_text()
     assert "workgroup = LATER" in shown and "available = No" not in shown
 
 
 def test_settings_without_effect_are_undone(stage):
     stage.stub("testparm", f"echo '{SMB_CONF}'")
-    status, said = run(stage, "continuous", "on", "machines")
-    assert status == 1 and "overrides" in said
+    assert "overrides" in refusal(stage, change, "machines")
     assert [each.read_text() for each in stage.home.glob("*.conf")] == [SMB_CONF]
 
 
@@ -70,7 +82,7 @@ def test_the_check_is_silent_while_the_registry_cannot_be_read(stage):
 @pytest.mark.parametrize("name", ["other", "global"])
 @pytest.mark.programs("testparm")
 def test_an_unknown_share_is_refused(stage, name):
-    assert run(stage, "continuous", "on", name) == (1, f"Samba has no share '{name}'\n")
+    assert refusal(stage, change, name) == f"Samba has no share '{name}'"
 
 
 @pytest.mark.parametrize(("export", "status"), [("/srv", 1), ("/srv/machines/a", 1), ("/srv/machines2", 0)])
@@ -79,7 +91,7 @@ def test_a_share_whose_files_nfs_exports_is_refused(stage, export, status):
     enable(stage, "60.nfs")
     stage.stub("exportfs", f"echo '{export} <world>'")
     (stage.base / "exports").write_text(f"{export} *(rw)\n")
-    assert run(stage, "continuous", "try", "machines")[0] == status
+    assert bool(refusal(stage, check, "machines")) == status
     assert (stage.home / "smb.conf").read_text() == SMB_CONF
 
 

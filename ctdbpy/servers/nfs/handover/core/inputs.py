@@ -76,11 +76,6 @@ class ReportReceived:
 
 
 @dataclass(frozen=True, slots=True)
-class HoldReceived:
-    """A node of release 0.3 wants the grace period extended."""
-
-
-@dataclass(frozen=True, slots=True)
 class RecordsRead:
     records: Records
 
@@ -151,7 +146,6 @@ Input = (
     | ServerChanged
     | StartFailed
     | ReportReceived
-    | HoldReceived
     | RecordsRead
     | ClientsChanged
     | ClientsObserved

@@ -127,7 +127,7 @@ class LocalRoles:
         state, lock_node = self._state, self._state.records.lock_node
         self._is_inherited = bool(state.server)
         for name, record in sorted(state.records.roles.items()) if state.server else ():
-            # A lock node of release 0.3 does not put its name into the record.
+            # A lock node is elected before it puts its name into the record.
             is_own = self._is_signed(name) or (name == LOCK_NODE and lock_node and lock_node.pnn == state.pnn)
             if is_own and record.has_clients and not is_home(name) and name not in self.by_name:
                 role = self._add(name)

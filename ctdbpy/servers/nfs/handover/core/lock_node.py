@@ -14,12 +14,10 @@ from ctdbpy.servers.nfs.handover.core.effects import Notify, RouteLocks
 from ctdbpy.servers.nfs.handover.core.model import LOCK_NODE, LockNode, is_address
 from ctdbpy.servers.nfs.handover.core.peers import Peers
 from ctdbpy.servers.nfs.handover.core.roles import OPEN, Phase, Role
-from ctdbpy.servers.nfs.handover.core.state import NEVER, State
+from ctdbpy.servers.nfs.handover.core.state import State
 
 #: A candidate leaves this much time to each one with a lower pnn.
 _TURN_S: Final = 3.0
-#: A lock node of release 0.3 does not say when it wants notices. They are sent for this long after its wait.
-_OLD_RELEASE_NOTICES_S: Final = 60.0
 
 
 class LockManager:
@@ -32,7 +30,6 @@ class LockManager:
         self._routed: RouteLocks | None = None
         #: The following are about this epoch.
         self._epoch = 0
-        self._waited_s = NEVER
         self._hosts: frozenset[str] = frozenset()
         #: The addresses from which any node has told the clients.
         self.notified: frozenset[str] = frozenset()
@@ -55,11 +52,9 @@ class LockManager:
 
     @property
     def can_notify_all(self) -> bool:
-        """Whether each public address has a node. Those of release 0.3 do not report theirs."""
+        """Whether each public address has a node."""
         hosted = {role for each in self._peers.everyone.values() for role in each.serving | each.arriving}
-        return bool(self._peers.unheard) or not any(
-            map(is_address, self._state.records.roles.keys() - hosted)
-        )
+        return not any(map(is_address, self._state.records.roles.keys() - hosted))
 
     @property
     def are_all_notified(self) -> bool:
@@ -103,15 +98,12 @@ class LockManager:
         if current is None:
             return
         if current.is_waiting or current.epoch != self._epoch:
-            self._waited_s = state.now_s if self._epoch or current.is_waiting else NEVER
             self._epoch, self._hosts = current.epoch, state.records.of(LOCK_NODE).v3
             self.notified = frozenset()
         reports = self._peers.everyone
         self.notified = self.notified.union(*(r.notified for r in reports.values() if r.epoch == self._epoch))
-        if report := reports.get(current.pnn):
-            is_due = report.wants_notices and report.epoch == self._epoch
-        else:
-            is_due = state.now_s < self._waited_s + _OLD_RELEASE_NOTICES_S
+        report = reports.get(current.pnn)
+        is_due = report is not None and report.wants_notices and report.epoch == self._epoch
         if is_due and self.routed_epoch and not current.is_waiting:
             for address in sorted(set(addresses) - self.notified):
                 state.start(Notify(address, self._hosts, self._epoch))

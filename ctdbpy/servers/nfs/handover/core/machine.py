@@ -160,8 +160,6 @@ class Handover:
                 self._ended |= {event.server}
             case inputs.ReportReceived():
                 self._peers.on_report(event.pnn, event.report)
-            case inputs.HoldReceived():
-                self._orphans.on_hold()
             case inputs.RecordsRead():
                 self._bar_given_up(event.records)
                 state.records = event.records
@@ -326,7 +324,6 @@ class Handover:
         own = roles.needing_grace() + [role for role in orphans if state.records.of(role).pnn == state.pnn]
         others = [f"node {pnn}" for pnn, report in self._peers.live.items() if report.needs_grace]
         own += ["an unknown address"] * self._orphans.awaits_unknown
-        others += ["a node with an older release"] * self._orphans.is_held
         local = roles.needing_local_grace()
         if not state.is_active:  # Its records and its service clock stand still.
             own, orphans, local = [role for role in roles.needing_grace() if not is_home(role)], [], []
@@ -408,7 +405,7 @@ class Handover:
 
     def _is_ready_for(self, request: inputs.Requested, waited_s: float) -> bool:
         role = self.roles.by_name.get(request.address)
-        # Without the rules, or if the next node may run release 0.3, only the script's wait keeps the order.
+        # Without the rules, or if the next node may be starting, only the script's wait keeps the order.
         can_block = self._is_blocked() and "ports" not in self.state.errors
         match request.action:
             case "take":

@@ -109,7 +109,7 @@ class LockNode:
 
 @dataclass(frozen=True, slots=True)
 class Records:
-    """The cluster's database. unplaced: by node, NFSv4 clients that release 0.3 lists without a role."""
+    """The cluster's database. unplaced: by node, NFSv4 clients that release 0.3 has stored without a role."""
 
     roles: Mapping[str, Record] = field(default_factory=dict)
     lock_node: LockNode | None = None

@@ -9,10 +9,8 @@ of a lost remote site: their records are deleted at once, so that the main site 
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Final
 
 from ctdbpy.servers.nfs.handover.core.model import (
-    LOCK_NODE,
     Record,
     home_role,
     is_address,
@@ -20,10 +18,7 @@ from ctdbpy.servers.nfs.handover.core.model import (
     may_hold_locks,
 )
 from ctdbpy.servers.nfs.handover.core.peers import Peers
-from ctdbpy.servers.nfs.handover.core.state import NEVER, State
-
-#: Release 0.3 repeats its message each second.
-_HOLD_S: Final = 2.0
+from ctdbpy.servers.nfs.handover.core.state import State
 
 
 class Orphans:
@@ -37,7 +32,6 @@ class Orphans:
         self._absent_s: dict[str, float] = {}
         #: When an address last moved while there were unknown clients, on the service clock.
         self._moved_s: float | None = None
-        self._held_until_s = NEVER
 
     def roles(self, serving: frozenset[str], lock_free: Mapping[str, frozenset[str]]) -> list[str]:
         """The roles that no node serves, and whose clients may have locks.
@@ -53,7 +47,6 @@ class Orphans:
             if role not in served
             and may_hold_locks(record.v4 | record.v3, lock_free.get(role) or peers.lock_free_hosts(role))
             and (not is_home(role) or role == home_role(state.pnn))
-            and not self._is_with_old_release(role)
             # A node that cannot finish its claim must not keep the clients of all others waiting.
             and state.service_s - self._unserved_s.get(role, state.service_s) < patience_s
         ]
@@ -65,18 +58,11 @@ class Orphans:
         return self._moved_s is not None and state.service_s < self._moved_s + state.traits.lease_s
 
     @property
-    def is_held(self) -> bool:
-        """Whether a node of release 0.3 needs a grace period."""
-        return self._state.now_s < self._held_until_s
-
-    @property
     def expired(self) -> dict[str, Record]:
-        """The records that are to be emptied. Their NFSv3 clients may be those of a node of release 0.3."""
+        """The records that are to be emptied."""
         state = self._state
         return {
-            role: Record(v3=state.records.of(role).v3)
-            if self._peers.unheard and is_address(role)
-            else Record()
+            role: Record()
             for role, since_s in self._absent_s.items()
             if state.service_s >= since_s + state.traits.client_timeout_s
             or self._is_removed(role)
@@ -102,9 +88,6 @@ class Orphans:
         """An address or a server comes or goes."""
         self._moved_s = self._state.service_s
 
-    def on_hold(self) -> None:
-        self._held_until_s = self._state.now_s + _HOLD_S
-
     def reconcile(self) -> None:
         """Run the timeouts, but only while other clients wait. A fault of all nodes deletes no record."""
         state, reports = self._state, self._peers.everyone
@@ -113,11 +96,7 @@ class Orphans:
         }
         served = {role for each in reports.values() for role in each.serving}
         moving = {role for each in reports.values() for role in each.leaving | each.arriving}
-        unserved = [
-            r
-            for r in sorted(state.records.roles.keys() - served)
-            if serving and not self._is_with_old_release(r)
-        ]
+        unserved = sorted(state.records.roles.keys() - served) if serving else []
         self._unserved_s = {role: self._unserved_s.get(role, state.service_s) for role in unserved}
         absent = [role for role in unserved if role not in moving and "healthy" in serving]
         self._absent_s = {role: self._absent_s.get(role, state.service_s) for role in absent}
@@ -141,10 +120,3 @@ class Orphans:
         state, record = self._state, self._state.records.of(role)
         is_unused = record.pnn == state.pnn and not record.has_clients
         return is_address(role) and role not in state.configured and is_unused
-
-    def _is_with_old_release(self, role: str) -> bool:
-        """Whether a node of release 0.3 may serve this role. It records NFSv3 clients, but no server."""
-        lock_node, record = self._state.records.lock_node, self._state.records.of(role)
-        if role == LOCK_NODE:
-            return lock_node is not None and lock_node.pnn in self._peers.unheard - {record.pnn}
-        return not record.server and bool(self._peers.unheard)

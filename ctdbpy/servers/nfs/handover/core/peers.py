@@ -21,7 +21,7 @@ TIMEOUT_S: Final = 15.0
 
 
 class Peers:
-    """A node without a report serves no NFS, has just started, or runs release 0.3."""
+    """A node without a report serves no NFS, or has just started."""
 
     def __init__(self, state: State, first_serial: int) -> None:
         self._state = state

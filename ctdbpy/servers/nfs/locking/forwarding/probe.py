@@ -35,8 +35,8 @@ def blocked_versions(routing: LockRouting) -> list[int]:
             return error.errno or errno.EIO
 
     def is_ready() -> bool:
-        # The lock node's rules refuse this query. A node that is down, has given up the role, or runs
-        # release 0.3.0 does not, and its silence says nothing about the network.
+        # The lock node's rules refuse this query. A node that is down or has given up the role does not,
+        # and its silence says nothing about the network.
         return connect(4, socket.IPPROTO_IP, socket.IP_TTL, QUERY_TTL) == errno.ECONNREFUSED
 
     def is_answered(version: int) -> bool:

@@ -588,10 +588,3 @@ def test_clients_that_release_0_3_has_recorded_reclaim():
     world.take_over()
     world.settle()
     assert not world.records.unplaced
-
-
-def test_a_node_of_release_0_3_can_ask_for_a_grace_period():
-    world = World()
-    world.settle()
-    world.nodes[0].post(inputs.HoldReceived())
-    assert world.settle() >= SHIPPED.grace_s
