@@ -1729,6 +1729,13 @@ FILE_IDS_CHANGED: Final = _code(
     "They have changed with a mount or a setting. The next health check of an active node compares them.",
     subject="mount_point",
 )
+MOUNT_TABLE_MISSING: Final = _code(
+    "mount_table_missing",
+    _ERROR,
+    "'{path}' is missing, and cannot be made: {error}",
+    "Samba's module fileid reads it. Without it, the nodes would not see each other's locks.",
+    "ln -s ../proc/self/mounts /etc/mtab",
+)
 SHARES_DIFFER: Final = _code(
     "shares_differ",
     _WARNING,

@@ -148,10 +148,6 @@ def _copy_with_daemon(base: Path, root: Path, package: Path | str) -> None:
         others = [str(entry) for entry in base.iterdir() if entry.name != "usr"]
         _run(["cp", "--archive", *others, str(staging)], root.parent)
         _run(["cp", "--archive", "--link", str(base / "usr"), str(staging)], root.parent)
-        # systemd would make this link. Without it, Samba's module fileid falls back to device numbers, and
-        # the nodes do not see each other's locks.
-        (staging / "etc/mtab").unlink(missing_ok=True)
-        (staging / "etc/mtab").symlink_to("../proc/self/mounts")
         if isinstance(package, str):
             _run_inside(staging, "apt-get", "install", package)
         else:

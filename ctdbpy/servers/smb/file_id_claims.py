@@ -65,6 +65,8 @@ def find_conflict(node: Node, *, is_stopped: bool) -> Condition | None:
     is_stopped: smbd has no connections with earlier ids. The caller holds the lock of the mounts.
     """
     memory = _observe(node, _MEMORY.read(node) or _Memory())
+    if memory.ids and (missing := file_ids.provide_mount_table(node)):
+        return missing
     # An unmounted file system may still have clients. One without shares has none.
     table = mounts.read_mounts()
     served = {at: ids for at, ids in memory.served.items() if at in memory.ids or at not in table}

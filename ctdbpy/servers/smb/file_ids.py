@@ -8,6 +8,7 @@ from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
 from itertools import permutations
+from pathlib import Path
 from typing import Final
 
 from ctdbpy.conditions import codes
@@ -15,6 +16,7 @@ from ctdbpy.conditions.condition import Condition
 from ctdbpy.config.schema import mounts
 from ctdbpy.config.schema.storage import CEPHFS
 from ctdbpy.errors import ServiceError
+from ctdbpy.runtime.node import Node
 from ctdbpy.servers.facts.file_ids import ALGORITHMS, DEVICE, PARAMETER, FileIds, FileSystems
 from ctdbpy.servers.smb.smb_conf import FILEID, MODULES, SambaConfiguration, split_list
 from ctdbpy.servers.storage import locations
@@ -38,6 +40,22 @@ def observe(configuration: SambaConfiguration) -> FileIds:
     for mount, algorithm in in_use(configuration):
         ids.setdefault(mount.mount_point, {})[algorithm] = compute(mount, algorithm)
     return ids
+
+
+def provide_mount_table(node: Node) -> Condition | None:
+    """Make the link /etc/mtab if it is missing, as systemd does. Returns why that has failed.
+
+    Without it, `fileid` silently uses device numbers, which differ between the nodes.
+    Source: Samba's source3/modules/vfs_fileid.c, `fileid_load_mount_entries`.
+    """
+    link = Path(node.option("CTDB_SYS_ETCDIR", "/etc"), "mtab")
+    if link.exists():
+        return None
+    try:
+        link.symlink_to("/proc/self/mounts")
+    except OSError as error:
+        return codes.MOUNT_TABLE_MISSING(path=str(link), error=error.strerror)
+    return None
 
 
 def observe_devices(exposed: Iterable[ExposedShares]) -> FileIds:
