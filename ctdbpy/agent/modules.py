@@ -32,8 +32,7 @@ def load() -> None:
         if program.mode is not calls.Mode.DETACHED:  # That one starts once, and may need large libraries.
             program.main()
     for service in subjects.declared(Service):
-        if not service.is_rare:
-            service.handler()
+        service.handler()
     for job in subjects.declared(Job):
         if not job.is_rare:
             job.function()

@@ -14,7 +14,9 @@ else:
 
 
 #: Without a quorum there is no `startup`, and that is worth an alert.
-ALERTS_SERVICE: Final = Service("alerts", lambda: node_files.run, node_events=("setup", "monitor"), order=60)
+ALERTS_SERVICE: Final = Service(
+    "alerts", lambda: node_files.run, tolerates_check_errors=True, node_events=("setup", "monitor"), order=60
+)
 
 SEND_ALERTS: Final = Job("alerts", lambda: watcher.watch, timeout_s=None, is_essential=True)
 

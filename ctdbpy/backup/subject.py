@@ -23,6 +23,7 @@ DATABASE_BACKUP_SERVICE: Final = Service("backup", lambda: database_backup.run)
 NIGHTLY_BACKUP_SERVICE: Final = Service(
     "nightly_backup",
     lambda: nightly_backup.run,
+    tolerates_check_errors=True,
     node_events=("monitor",),
     order=40,
     is_needed=lambda node, _event: bool(node.option("CTDB_BACKUP_DIR")),

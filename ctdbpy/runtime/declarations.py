@@ -35,11 +35,11 @@ class Service:
     """The handler of events. An event script calls it with `run_service NAME`.
 
     handler: raises ServiceError if the event fails.
-    tolerates_check_errors: its `monitor` only checks. Otherwise it also configures the node, so any error
-        fails the event.
+    tolerates_check_errors: its `monitor` only checks, so a bug there makes no node unhealthy. Otherwise it
+        also configures the node, and any error fails the event.
     node_events: those that it gets from 00.ctdb, if it has no script of its own. It gets them if `is_needed`,
-        after the services with a lower `order`, and unless one of these has failed.
-    is_rare: the agent does not load its code in advance.
+        after the services with a lower `order`, and unless one of these has failed. In `monitor`, the
+        desired state has the default order: what it depends on comes before, and what only reports after.
     """
 
     name: str
@@ -48,7 +48,11 @@ class Service:
     node_events: tuple[str, ...] = ()
     order: int = 50
     is_needed: Callable[[Node, Event], bool] = lambda _node, _event: True
-    is_rare: bool = False
+
+    def run(self, node: Node, event: Event) -> None:
+        """Import the handler if necessary, and call it."""
+        handler = self.handler()
+        handler(node, event)
 
 
 @dataclass(frozen=True, slots=True)

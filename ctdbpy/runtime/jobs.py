@@ -55,7 +55,7 @@ class JobRequest:
 
 
 def follow(node: Node, job: Job, *arguments: str) -> None:
-    """Have a job run if it is due, and add the conditions of its last run to this node. It never fails."""
+    """Have a job run if it is due, and report the conditions of its last run. It never fails."""
     with checks.tolerate_check_errors(node):
         files = AgentFiles.of(node)
         if not files.has_daemon:
@@ -70,7 +70,7 @@ def follow(node: Node, job: Job, *arguments: str) -> None:
 
 
 def check_agent(node: Node) -> None:
-    """Add a condition to this node if no agent has answered for long. One script of a node calls this."""
+    """Add to `node.conditions` if no agent has answered for long. One script of a node calls this."""
     with checks.tolerate_check_errors(node):
         files = AgentFiles.of(node)
         if files.has_daemon and files.unanswered_s > _AGENT_DOWN_AFTER_S:

@@ -3,7 +3,9 @@
 
 from __future__ import annotations
 
-from ctdbpy.runtime import jobs, log, subjects
+from contextlib import nullcontext
+
+from ctdbpy.runtime import checks, jobs, log, subjects
 from ctdbpy.runtime.declarations import Service
 from ctdbpy.runtime.event import Event
 from ctdbpy.runtime.node import Node
@@ -13,8 +15,10 @@ def run(node: Node, event: Event) -> None:
     """Run the services that want this event, in their order. Raises the first one's error."""
     services = [each for each in subjects.declared(Service) if event.name in each.node_events]
     for service in sorted(services, key=lambda each: each.order):
-        if service.is_needed(node, event):
-            log.start(service.name)
-            service.handler()(node, event)
+        if not service.is_needed(node, event):
+            continue
+        log.start(service.name)
+        with checks.tolerate_check_errors(node) if service.tolerates_check_errors else nullcontext():
+            service.run(node, event)
     if node.is_health_check:
         jobs.check_agent(node)

@@ -87,7 +87,7 @@ def _handle(service: Service, node: Node, event: Event) -> None:
                 checks.report_long_wait(node, lambda: codes.SCRIPT_WAITS(what="an earlier check that hangs")),
             ):
                 stack.enter_context(checks.locked(node.state_dir("monitor") / service.name))
-        service.handler()(node, event)
+        service.run(node, event)
 
 
 def _print(text: str, condition: Condition | None, *, as_data: bool) -> None:

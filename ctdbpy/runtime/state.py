@@ -51,10 +51,10 @@ class _Declaration:
         self._name = name
         self._lifetime = lifetime
 
-    def of(self, subject: str) -> Self:
-        """The file that has this subject, such as a service, in place of `{}`."""
+    def of(self, name: str) -> Self:
+        """The file that has this name, such as a service's, in place of `{}`."""
         single = copy(self)
-        single._name = self._name.format(subject)
+        single._name = self._name.format(name)
         return single
 
     def path(self, node: Node) -> Path:

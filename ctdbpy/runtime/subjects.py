@@ -9,6 +9,7 @@ from __future__ import annotations
 import importlib
 import os
 from collections.abc import Iterator
+from functools import cache
 from typing import Any, TypeVar
 
 import ctdbpy
@@ -34,10 +35,16 @@ def find(kind: type[Named], name: str) -> Named:
     raise KeyError(name)
 
 
-def _packages() -> Iterator[str]:
-    """The servers come first, because the events of a failover are theirs."""
+@cache
+def _packages() -> list[str]:
+    """The servers come first, because the events of a failover are theirs.
+
+    The list is read once, because another release may be installed while this process runs.
+    """
     top = ctdbpy.__path__[0]
+    packages = []
     for parent, directory in (("ctdbpy.servers", f"{top}/servers"), ("ctdbpy", top)):
         for name in sorted(os.listdir(directory)):
             if os.path.exists(f"{directory}/{name}/subject.py"):
-                yield f"{parent}.{name}"
+                packages.append(f"{parent}.{name}")
+    return packages

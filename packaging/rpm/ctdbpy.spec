@@ -65,6 +65,8 @@ if [ "$1" -eq 1 ] && [ -z "$(ls /etc/ctdb/events/legacy)" ]; then
 fi
 if [ "$1" -gt 1 ]; then %{environment}/bin/python -I -m ctdbpy.services.nfs.downgrade undo || true; fi
 if [ -d /run/systemd/system ]; then systemctl daemon-reload || true; fi
+# The API's server imports some modules late, and the new release may have moved them.
+if [ "$1" -gt 1 ] && [ -d /run/systemd/system ]; then systemctl try-restart --no-block ctdbpy-api.service || true; fi
 
 %preun
 # A single server goes back to its own Samba. If it cannot, nothing is removed.
@@ -77,6 +79,8 @@ fi
 
 %postun
 if [ -d /run/systemd/system ]; then systemctl daemon-reload || true; fi
+# Release 0.5 does not restart it.
+if [ "$1" -gt 0 ] && [ -d /run/systemd/system ]; then systemctl try-restart --no-block ctdbpy-api.service || true; fi
 
 %files -f files
 %license COPYING

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Runs node actions (`ctdbpy.runtime.actions`) in child processes, beside the event scripts."""
+"""Runs node actions (`ctdbpy.runtime.declarations.Action`) in child processes, beside the event scripts."""
 
 from __future__ import annotations
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from ctdbpy.runtime.declarations import Resident, Service, lazy_import
+from ctdbpy.runtime.declarations import Preload, Resident, Service, lazy_import
 
 if TYPE_CHECKING:
     from ctdbpy.servers.iscsi import events, supervisor
@@ -15,4 +15,5 @@ else:
 
 ISCSI_SERVICE: Final = Service("iscsi", lambda: events.run)
 
+LATE_IMPORTS: Final = Preload(("ctdbpy.servers.iscsi.lun_storage",))
 SUPERVISOR: Final = Resident(("ctdbpy.services.iscsi.supervisor",), lambda: supervisor.main)

@@ -32,8 +32,8 @@ from ctdbpy.servers.facts.published import NodeFacts
 from ctdbpy.servers.storage import mount_watcher, space
 from ctdbpy.servers.storage.subject import LIST_FAILED_DIRECTORIES, MEASURE_SPACE
 from ctdbpy.wire.constants import NodeFlag
-from ctdbpy.wire.profiles import Profile
 from ctdbpy.wire.nodes import NodeEntry
+from ctdbpy.wire.profiles import Profile
 
 #: The same peers have to be better for so long. An administrator unmounts on one node after the other.
 DELAY_S: Final = rules.UNHEALTHY_FOR_SHARE.delay_s

@@ -66,6 +66,8 @@ def watch_files(node: Node, service: str, paths: Collection[str]) -> None:
 
 def watch(node: Node) -> None:
     """The job. It ends with the daemon, or when no file server's script is enabled."""
+    for service in SCRIPTS:
+        subjects.find(Service, service).handler()  # Imported now, before a downgrade can remove the code.
     servers = [_Server(node, service) for service in SCRIPTS]
     with socket.socket(socket.AF_UNIX) as daemon, mounts.MOUNTS.open("rb") as table:
         daemon.connect(str(node.daemon_socket))
@@ -138,7 +140,7 @@ def _handle_in_child(watcher: Node, service: str, event_name: str) -> NoReturn:
             others = {name: value for name, value in environ.items() if not name.startswith(_OPTION_PREFIX)}
             environ = others | saved
         with options.exported(Node.from_environment(environ)) as node:
-            subjects.find(Service, service).handler()(node, Event(event_name))
+            subjects.find(Service, service).run(node, Event(event_name))
         status = 0
     except (CtdbpyError, OSError):
         pass  # `monitor` reports it.

@@ -419,7 +419,14 @@ def test_ctdbctl_answers_the_same_through_the_api(api, capfd, monkeypatch):
 
 @pytest.mark.parametrize(
     "line",
-    ["script disable 10.own", "event list", "log show", "cluster key make", "node file", "config set port 1"],
+    [
+        "script disable 10.own",
+        "script list",
+        "log show",
+        "cluster key make",
+        "node file",
+        "config set port 1",
+    ],
 )
 def test_with_api_ctdbctl_leaves_its_own_computer_alone(line, tmp_path, monkeypatch, capfd):
     monkeypatch.setenv("CTDB_TEST_MODE", "1")

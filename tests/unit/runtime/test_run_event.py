@@ -75,3 +75,13 @@ def test_node_events_reach_the_services_that_need_them_in_order_until_one_fails(
     )
     assert main(["node", "catchup"]) == 1
     assert capsys.readouterr().out == "first\nfailing\ncannot go on\n"
+
+
+def test_a_bug_in_a_service_that_only_checks_keeps_no_later_one_from_running(declare, capsys):
+    declare(
+        NODE_SERVICE,
+        Service("buggy", lambda: {}["bug"], tolerates_check_errors=True, node_events=("monitor",), order=10),
+        Service("later", lambda: lambda node, _event: node.output.append("later"), node_events=("monitor",)),
+    )
+    assert main(["node", "monitor"]) == 0
+    assert capsys.readouterr().out == f"later\n{TROUBLE_PREFIX}cannot finish a check: KeyError: 'bug'\n"

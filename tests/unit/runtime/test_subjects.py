@@ -120,3 +120,9 @@ def test_a_new_subject_needs_one_folder_one_command_module_and_two_lines(tmp_pat
             wait_until(lambda: listen() == "ding for catchup", "the job has run")
         finally:
             process.terminate()
+
+
+def test_a_running_process_finds_its_services_after_another_release_was_installed(monkeypatch, tmp_path):
+    samba = subjects.find(Service, "samba")
+    monkeypatch.setattr("ctdbpy.__path__", [str(tmp_path)])
+    assert subjects.find(Service, "samba") is samba
