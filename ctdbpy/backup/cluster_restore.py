@@ -6,11 +6,11 @@ from __future__ import annotations
 import tempfile
 from collections.abc import Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
-from ctdbpy.backup import remapping, restore_audit
+from ctdbpy.backup import counters, nightly, remapping, restore_audit
 from ctdbpy.backup.creation import SAMBA_SECRET_DATABASES, DatabasePart, NodePart, write_part
 from ctdbpy.backup.extraction import UnpackedBackup, unpack_cluster
 from ctdbpy.backup.installation import scratch_directory
@@ -20,9 +20,10 @@ from ctdbpy.client.authors import Author
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.config.parsing.addresses import is_local_address
 from ctdbpy.config.paths import Paths
-from ctdbpy.errors import ClientError
+from ctdbpy.errors import CheckError, ClientError
 from ctdbpy.nas import store
 from ctdbpy.nas.audit import trail
+from ctdbpy.runtime import script_database
 from ctdbpy.servers.storage import share_database
 from ctdbpy.store.tdb import Tdb
 from ctdbpy.system.ssh import CHANGE_TIMEOUT_S, Host
@@ -62,6 +63,25 @@ def _remap_desired_state(file: Path, new: Mapping[str, str]) -> None:
     if document.replace_addresses(new):
         for key, value in store.encode(document).items():
             values.store(key, value)
+        values.save()
+
+
+def bring_up_to_date(unpacked: UnpackedBackup) -> None:
+    """Change what would be wrong in the databases by now. Each run gives the same. Raises CtdbpyError."""
+    for entry, file in unpacked.databases:
+        _bring_up_to_date(entry.name, file)
+
+
+def _bring_up_to_date(database: str, file: Path) -> None:
+    if database not in (*counters.DATABASES, script_database.DATABASE):
+        return
+    values = _BackupValues(file)
+    # A damaged record must not prevent the restore of all else. The cluster reports it.
+    with suppress(CheckError):
+        if database == script_database.DATABASE:
+            nightly.end_attempts(values)
+        else:
+            counters.advance(database, values)
         values.save()
 
 
@@ -176,6 +196,7 @@ def remaining_steps(
     unpacked: UnpackedBackup, mapping: remapping.Remapping, parts: Sequence[NodePart], *, has_key: bool
 ) -> Iterator[str]:
     """The steps that are left to the administrator."""
+    yield "access that was taken away since the backup is back: repeat each 'user disable' and 'share revoke'"
     yield from (f"the backup lacks {each}" for each in unpacked.manifest.missing)
     for number in mapping.added:
         yield f"node {number} is new, and has the files of the first node: check them"
@@ -211,6 +232,7 @@ def remaining_steps(
 
 def restore_database(cluster: Cluster, entry: DatabaseEntry, path: Path) -> None:
     """Replace a database's records on all nodes by those of its unpacked file. Raises ClientError."""
+    _bring_up_to_date(entry.name, path)
     stored = backups.read_backup(str(path))
     backups.check_backup(stored)
     database = databases.attach(cluster.connection, entry.name, DbFlag(entry.flags))

@@ -25,6 +25,7 @@ from ctdbpy.backup.nightly_backup import NightlyOptions, read_options
 from ctdbpy.backup.nightly_schedule import Result, Schedule, Series
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.nodes import Cluster, active
+from ctdbpy.client.transactions import Values
 from ctdbpy.conditions import codes
 from ctdbpy.config.paths import Paths
 from ctdbpy.errors import ClientError, CtdbpyError
@@ -67,6 +68,17 @@ def back_up_if_due(node: Node) -> Outcome:
         ended = _back_up(connection, options, key, begun, has_partial=schedule.has_partial(series))
         _commit(connection, options, begun, ended)
         return Outcome(ended.problems)
+
+
+def end_attempts(values: Values) -> None:
+    """In a backup of ctdb.tdb, end the attempt that was running: it has made this backup."""
+
+    def ended(series: Series) -> Series:
+        if series.result is not Result.RUNNING:
+            return series
+        return replace(series, result=Result.COMPLETE, problems=())
+
+    _SERIES.update_in(values, lambda all_series: list(map(ended, all_series)))
 
 
 def check_directory(node: Node, directory: Path) -> None:

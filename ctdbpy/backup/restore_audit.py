@@ -13,6 +13,7 @@ from typing import Final
 
 from ctdbpy.client import local_copies
 from ctdbpy.client.connection import Connection
+from ctdbpy.client.transactions import Values
 from ctdbpy.errors import CheckError, ClientError
 from ctdbpy.nas import history, store
 from ctdbpy.nas.audit import trail
@@ -47,7 +48,7 @@ def recorded(connection: Connection, database: str) -> Iterator[None]:
     trail.log_records(records)
 
 
-def _restored_entries(before: Mapping[bytes, bytes], after: trail.Values) -> list[Change]:
+def _restored_entries(before: Mapping[bytes, bytes], after: Values) -> list[Change]:
     try:
         old, new = store.decode(lambda key: before.get(key, b"")), store.decode(after.fetch)
     except CheckError:

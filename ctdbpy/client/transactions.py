@@ -14,7 +14,7 @@ import struct
 import time
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
-from typing import Final, Self
+from typing import Final, Protocol, Self
 
 from ctdbpy.client.connection import Connection, Refused, TimeUp
 from ctdbpy.client.databases import Database, attach, open_file, read_all
@@ -256,3 +256,11 @@ def _samba_holders(value: bytes) -> list[ServerId] | None:
     except ProtocolError as error:
         raise ClientError(f"cannot begin a transaction: {error}") from error
     return [each for each in (exclusive, *shared) if each.pid]
+
+
+class Values(Protocol):
+    """The values of a database, as a transaction has them."""
+
+    def fetch(self, key: bytes) -> bytes: ...
+
+    def store(self, key: bytes, value: bytes) -> None: ...

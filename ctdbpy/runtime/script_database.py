@@ -18,7 +18,7 @@ from ctdbpy.client.connection import Connection
 from ctdbpy.client.databases import attach, read_locked
 from ctdbpy.client.nodes import Cluster, active
 from ctdbpy.client.quorum import profiles_of
-from ctdbpy.client.transactions import Transaction
+from ctdbpy.client.transactions import Transaction, Values
 from ctdbpy.errors import CheckError
 from ctdbpy.runtime import typed_json
 from ctdbpy.wire.constants import DbFlag
@@ -60,16 +60,20 @@ class Record(Generic[T]):
         """Change the list in one transaction, and return the new one."""
         database = attach(connection, DATABASE, DbFlag.PERSISTENT)
         with Transaction(connection, database, limit_s=_TIMEOUT_S) as transaction:
-            old_forms, old_items = self._parse(transaction.fetch(self._key.encode()))
-            items = change(list(old_items))
-            forms = []
-            for item in items:
-                if item in old_items:
-                    # Its node may run another release, with more or fewer fields, and would write it again.
-                    forms.append(old_forms[old_items.index(item)])
-                else:
-                    forms.append(typed_json.encode(item))
-            transaction.store(self._key.encode(), json.dumps(forms).encode())
+            return self.update_in(transaction, change)
+
+    def update_in(self, values: Values, change: Callable[[list[T]], list[T]]) -> list[T]:
+        """Like `update`, in a transaction that has begun, or in a backup of the database."""
+        old_forms, old_items = self._parse(values.fetch(self._key.encode()))
+        items = change(list(old_items))
+        forms = []
+        for item in items:
+            if item in old_items:
+                # Its node may run another release, with more or fewer fields, and would write it again.
+                forms.append(old_forms[old_items.index(item)])
+            else:
+                forms.append(typed_json.encode(item))
+        values.store(self._key.encode(), json.dumps(forms).encode())
         return items
 
     def _parse(self, stored: bytes | None) -> tuple[list[Any], list[T]]:

@@ -15,7 +15,7 @@ import logging
 import time
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
-from typing import Any, Final, Protocol
+from typing import Any, Final
 
 from ctdbpy.client import local_copies
 from ctdbpy.client.authors import Author
@@ -23,7 +23,7 @@ from ctdbpy.client.connection import Connection, TimeUp
 from ctdbpy.client.databases import TDB_LOCK, attach
 from ctdbpy.client.presence import Unreadable, may_exist
 from ctdbpy.client.targets import require_active
-from ctdbpy.client.transactions import Transaction
+from ctdbpy.client.transactions import Transaction, Values
 from ctdbpy.errors import CtdbpyError
 from ctdbpy.host.logging.lines import NOTICE
 from ctdbpy.nas.audit import model
@@ -43,14 +43,6 @@ _LOCK_TIMEOUT_S: Final = 2.0
 _WRITE_TIMEOUT_S: Final = 10.0
 #: The databases that may have a ring. That of the first is older.
 DATABASES: Final = (script_database.DATABASE, share_database.DATABASE)
-
-
-class Values(Protocol):
-    """The values of a database, as a transaction has them."""
-
-    def fetch(self, key: bytes) -> bytes: ...
-
-    def store(self, key: bytes, value: bytes) -> None: ...
 
 
 def append(values: Values, changes: Sequence[Change], pnn: int, author: Author | None) -> list[Record]:

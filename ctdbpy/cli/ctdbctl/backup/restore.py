@@ -68,6 +68,7 @@ def restore(
         cluster_restore.check_hosts(chosen, targets, overwrite)
         hosts = ", ".join(f"node {part.node.number} on {part.node.address}" for part in chosen)
         session.confirm(f"the cluster of {creation_time(unpacked.manifest)} is restored: {hosts}")
+        cluster_restore.bring_up_to_date(unpacked)
         # Nodes that are restored one by one have to get the same database.
         if this_node is None:
             cluster_restore.record_restore(unpacked, chosen[-1].node.number, current_author())
