@@ -14,7 +14,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from ctdbpy.cli.compat.ctdb.resource_agent import STRANDED_AFTER_S
+from ctdbpy.cli.compat.ctdb.stranded import STRANDED_AFTER_S
 from ctdbpy.lab import Lab, wait_until
 from tests.cluster.deployments import LIMIT_S, install
 

@@ -10,7 +10,7 @@ import time
 from collections.abc import Sequence
 from typing import Any, Final
 
-from ctdbpy.cli.compat.ctdb.resource_agent import with_stranded_unhealthy
+from ctdbpy.cli.compat.ctdb.stranded import with_stranded_unhealthy
 from ctdbpy.cli.compat.ctdb.tool import (
     UNKNOWN,
     CommandFailed,

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Lets Pacemaker's resource agent `ocf:heartbeat:CTDB` see a node that serves no client.
+"""Lets probes and Pacemaker's resource agent `ocf:heartbeat:CTDB` see a node that serves no client.
 
-The agent's `monitor` only reads this node's flags in `ctdb status`, and a suspension is no flag. After a
+They only read this node's flags in `ctdb status` or `nodestatus`, and a suspension is no flag. After a
 failed `monitor`, Pacemaker restarts the daemon or moves its resources. That helps if other nodes serve. It
 harms a cluster that is about to go on by itself, and a restarted daemon forgets which node has to be fenced.
 """
@@ -28,14 +28,14 @@ STRANDED_AFTER_S: Final = 30
 
 
 def with_stranded_unhealthy(tool: Tool, nodes: Sequence[NodeEntry]) -> list[NodeEntry]:
-    """The nodes, with this one UNHEALTHY if the agent runs it and it is stranded."""
+    """The nodes, with this one UNHEALTHY if it is stranded."""
     # With all nodes connected, they share the fault, and none is better than this one.
     is_apart = any(each.flags & NodeFlag.DISCONNECTED and not each.flags & NodeFlag.DELETED for each in nodes)
     if not is_apart or tool.cmd_pnn != tool.pnn:
         return list(nodes)
     report = tool.connection.try_ask(Control.GET_REASONS, tool.pnn) or ReasonReport()
     leader = tool.connection.try_ask(Control.GET_LEADER)
-    if not is_stranded(report, nodes, leader) or not _should_tell_pacemaker():
+    if not is_stranded(report, nodes, leader) or _waits_for_pacemaker():
         return list(nodes)
     return [
         replace(each, flags=each.flags | NodeFlag.UNHEALTHY) if each.pnn == tool.pnn else each
@@ -55,8 +55,8 @@ def is_stranded(report: ReasonReport, nodes: Sequence[NodeEntry], leader: int | 
     return is_suspended and not may_wait and report.recovering_ms >= 1000 * STRANDED_AFTER_S
 
 
-def _should_tell_pacemaker() -> bool:
-    """True under the agent, unless Pacemaker fences a node: the cluster lock may be waiting for that."""
+def _waits_for_pacemaker() -> bool:
+    """True under the agent while Pacemaker fences a node: the cluster lock may be waiting for that."""
     # Imported late, because scripts run `ctdb` often.
     from ctdbpy.config.schema.settings import is_written_by_agent
     from ctdbpy.system import pacemaker
@@ -64,6 +64,6 @@ def _should_tell_pacemaker() -> bool:
     if not is_written_by_agent(Paths.from_environment(os.environ).conf):
         return False
     try:
-        return not pacemaker.is_fencing(pacemaker.query_status(), time.time() - STRANDED_AFTER_S)
+        return pacemaker.is_fencing(pacemaker.query_status(), time.time() - STRANDED_AFTER_S)
     except CtdbpyError:
-        return True
+        return False

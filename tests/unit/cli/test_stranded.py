@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import pytest
 
-from ctdbpy.cli.compat.ctdb.resource_agent import is_stranded
+from ctdbpy.cli.compat.ctdb.stranded import is_stranded
 from ctdbpy.conditions import codes
 from ctdbpy.wire.constants import UNKNOWN_PNN, NodeFlag
 from ctdbpy.wire.extensions import SUSPENDED, TROUBLE, Reason, ReasonReport, Reasons
