@@ -141,3 +141,33 @@ def test_in_a_domain_one_command_adds_a_node_and_one_replaces_a_node_while_clien
         wait_for_writes(blocks)
         stack.close()
         check_blocks(n0, blocks)
+
+
+@pytest.mark.release
+def test_nodes_that_are_lost_for_good_are_removed():
+    with Lab(nodes=5, clients=0) as lab:
+        cluster = Cluster(
+            lab, "ctdbpy", public_addresses=["10.78.0.200/24"], cluster_file=True, secure=True, patient=True
+        )
+        cluster.configure()
+        cluster.up()
+
+        def run(line, code=0):
+            done = lab.run("n0", ["ctdbctl", *line.split()], timeout_s=120, check=False)
+            assert done.returncode == code, done
+            return done.stdout + done.stderr
+
+        for host in ("n3", "n4"):
+            cluster.stop(host)
+        lab.wait_for("n0", "ctdbctl --json node list | grep -o DISCONNECTED | sed -n 2p | grep .")
+        assert "--skip-unreachable" in run("node remove 4 --yes", 1)
+        assert "disable ctdbpyd there" in run("node remove 4 --yes --skip-unreachable")
+        assert "'ctdbctl node remove 3'" in run("ip add 10.78.0.201", 1)
+        run("node remove 3 --yes")
+        run("ip add 10.78.0.201")
+        lab.wait_for("n0", "ctdbctl status --check")
+
+        # Two of the three are a majority now. Of five they would be none.
+        cluster.stop("n2")
+        lab.wait_for("n0", "ctdb attach kept.tdb persistent && ctdb pstore kept.tdb key value")
+        assert [each["node"] for each in json.loads(run("--json node list"))["nodes"]] == [0, 1, 2]

@@ -101,7 +101,7 @@ def prepare_new(
             "that address must not change afterwards"
         )
     else:
-        enrolment.plan = edits.plan(cluster, file, text, skip_unreachable=False)
+        enrolment.plan = edits.plan(cluster, file, text, skip_unreachable=None)
     if note:
         enrolment.warnings.append(note)
     if any(each.fences for each in file.nodes):

@@ -14,7 +14,7 @@ from ctdbpy.admin.configuration import edits
 from ctdbpy.admin.configuration.interfaces import HostInterface, public_addresses
 from ctdbpy.client.addresses import parse_address
 from ctdbpy.client.nodes import Cluster, connected
-from ctdbpy.client.targets import resolve_node
+from ctdbpy.client.targets import unknown_node_error
 from ctdbpy.errors import ClientError, ConfigError, InvalidArgument, NotFound
 from ctdbpy.maintenance import drain, records
 from ctdbpy.nas.subject import LIST_LUNS
@@ -37,19 +37,27 @@ def remove(
     force: bool = False,
     clients_limit_s: float = CLIENTS_TIMEOUT_S,
     give_up: bool = False,
+    skip_unreachable: bool = False,
 ) -> Done:
     """Remove a node for good: drain it, end its daemon, and delete it from cluster.yaml on the others.
+
+    A node that is off is only deleted.
 
     Args:
         force: Drain it even if no other node can serve an address, or if records may be lost.
         clients_limit_s: How long to wait for clients to close their files.
         give_up: At the deadline, cut no client off: let the node serve again, and fail.
+        skip_unreachable: Go on without further nodes that cannot be reached.
     """
     connection = cluster.connection
-    pnn, file = resolve_node(connection, node), edits.read_file(cluster)
-    if pnn == connection.pnn or (entry := file.node(pnn)) is None:
+    pnn, file = node, edits.read_file(cluster)
+    if pnn == connection.pnn:
         raise InvalidArgument(f"cannot remove node {pnn} through itself: ask another node")
-    plan = edits.plan(cluster, file, edits.without_node(file, entry), skip_unreachable=False, leaving=[pnn])
+    if (entry := file.node(pnn)) is None:
+        raise unknown_node_error(connection, pnn)
+    plan = edits.plan(
+        cluster, file, edits.without_node(file, entry), skip_unreachable=skip_unreachable, leaving=[pnn]
+    )
     warnings = []
     broken: tuple[Holder, ...] = ()
     if pnn in connected(cluster.nodes()):
@@ -61,7 +69,7 @@ def remove(
         # A drain can take hours, in which the file may have changed.
         file = edits.read_file(cluster)
         plan = edits.plan(
-            cluster, file, edits.without_node(file, entry), skip_unreachable=False, leaving=[pnn]
+            cluster, file, edits.without_node(file, entry), skip_unreachable=skip_unreachable, leaving=[pnn]
         )
         if errors := run_on_nodes(connection, [pnn], RETIRE_HOST)[1]:
             warnings.append(f"its daemon or its web UI may start at boot: {errors[pnn]}")

@@ -78,7 +78,7 @@ def add(cluster: Cluster, paths: Paths, endpoint: str) -> None:
     check_host(endpoint, file)
     text = with_arbiter(file, endpoint)
     is_new = file.arbiter != endpoint
-    plan = edits.plan(cluster, file, text, skip_unreachable=False) if is_new else None
+    plan = edits.plan(cluster, file, text, skip_unreachable=None) if is_new else None
     cluster.progress("the arbiter answers")
     install(paths, endpoint, file)
     if plan is not None:
@@ -117,7 +117,7 @@ def remove(cluster: Cluster, paths: Paths) -> list[str]:
     if not (endpoint := file.arbiter):
         raise InvalidArgument("cannot remove the arbiter: this cluster has none")
     text = without_value(file.text, ("arbiter",), file.source)
-    edits.roll_out(cluster, edits.plan(cluster, file, text, skip_unreachable=False))
+    edits.roll_out(cluster, edits.plan(cluster, file, text, skip_unreachable=None))
     cluster.until(
         "the nodes have agreed to do without the arbiter", lambda: not _agreed_arbiter(cluster) or None
     )

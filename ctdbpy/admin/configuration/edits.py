@@ -7,7 +7,7 @@ from collections.abc import Collection
 from dataclasses import replace
 from pathlib import Path
 
-from ctdbpy.admin.configuration.rollout import RolloutPlan, apply_plan, make_plan
+from ctdbpy.admin.configuration.rollout import SKIP_UNREACHABLE, RolloutPlan, apply_plan, make_plan
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.config.schema.cluster_file import ClusterAddress, ClusterFile, ClusterNode
 from ctdbpy.config.yaml.reader import read_cluster
@@ -68,12 +68,26 @@ def without_address(file: ClusterFile, address: str) -> str:
 
 
 def plan(
-    cluster: Cluster, file: ClusterFile, text: str, *, skip_unreachable: bool, leaving: Collection[int] = ()
+    cluster: Cluster,
+    file: ClusterFile,
+    text: str,
+    *,
+    skip_unreachable: bool | None,
+    leaving: Collection[int] = (),
 ) -> RolloutPlan:
-    """Have all nodes check an edit of `file`. Raises ClientError and ConfigError; nothing is changed."""
+    """Have all nodes check an edit of `file`. Raises ClientError and ConfigError; nothing is changed.
+
+    skip_unreachable: None for a command that has no such option.
+    """
     source = Path(file.source)
     return make_plan(
-        cluster, text, source, skip_unreachable=skip_unreachable, made_from=file.text, leaving=leaving
+        cluster,
+        text,
+        source,
+        skip_unreachable=bool(skip_unreachable),
+        made_from=file.text,
+        leaving=leaving,
+        other_ways="" if skip_unreachable is None else SKIP_UNREACHABLE,
     )
 
 

@@ -56,6 +56,8 @@ from ctdbpy.wire.tunables import OWN_TUNABLES, TUNABLES
 #: The command with which a node's administrator stores the file there. The file is its standard input.
 _STORE_COMMAND: Final = "ctdbctl config apply --this-node --yes -"
 _FILE: Final = "cluster.yaml"
+_VIA: Final = ", or reach the host with --via"
+SKIP_UNREACHABLE: Final = ", or leave it out with --skip-unreachable and run 'ctdbctl config apply' later"
 _LOG_LEVEL: Final = "[logging] log level"
 _LINK_SECURITY: Final = "[cluster] link security"
 _LOCK: Final = "[cluster] cluster lock"
@@ -144,11 +146,13 @@ def make_plan(
     skip_unreachable: bool,
     made_from: str | None = None,
     leaving: Collection[int] = (),
+    other_ways: str = _VIA + SKIP_UNREACHABLE,
 ) -> RolloutPlan:
     """Have all nodes check a cluster file. Raises ClientError and ConfigError; nothing is changed.
 
     made_from: The text of which `text` is an edit. All nodes must have it, or the edit would undo others.
     leaving: Nodes that the file deletes, and that the caller shuts down before it applies the plan.
+    other_ways: What the caller's options can do about a node that is off, for the refusal.
     """
     new_file = read_cluster(text, str(source))
     # Nodes check this, too, but not those of earlier releases.
@@ -162,8 +166,8 @@ def make_plan(
     unreachable = tuple(sorted(known.intersection(members) - set(reachable)))
     if unreachable and not skip_unreachable:
         raise ClientError(
-            f"cannot apply '{source}': no daemon answers on node {format_pnns(unreachable)}; start it, "
-            "reach the host with --via, or leave it out with --skip-unreachable and apply again later"
+            f"cannot apply '{source}': no daemon answers on node {format_pnns(unreachable)}; start it"
+            f"{other_ways}; if it is gone for good, run 'ctdbctl node remove {unreachable[0]}'"
         )
     _check_deleted(new_file, nodes, reachable, source)
     if problem := why_not_reload(cluster.connection, nodes, members):

@@ -56,7 +56,7 @@ def complete(cluster: Cluster, paths: Paths) -> list[str]:
     file = edits.read_file(cluster)
     text = with_value(file.text, ("settings", "cluster", "link security"), "require", file.source)
     if text != file.text:
-        notes.append(edits.roll_out(cluster, edits.plan(cluster, file, text, skip_unreachable=False)))
+        notes.append(edits.roll_out(cluster, edits.plan(cluster, file, text, skip_unreachable=None)))
     for address in hosts.values():
         _shell(address, paths, _START_EXPORTER)
     return list(filter(None, notes))

@@ -97,16 +97,27 @@ def replace(session: Session, node: int, copies: bool, dry_run: bool) -> None:
     is_flag=True,
     help="Drain it even if no other node can serve an address, or if records may be lost.",
 )
+@click.option("--skip-unreachable", is_flag=True, help="Go on without further nodes that cannot be reached.")
 @yes_option
 @click.pass_obj
-def remove(session: Session, node: int, clients_limit_s: float, give_up: bool, force: bool) -> None:
-    """Remove a node for good: drain it, end its daemon, and delete it from cluster.yaml on the others."""
+def remove(
+    session: Session, node: int, clients_limit_s: float, give_up: bool, force: bool, skip_unreachable: bool
+) -> None:
+    """Remove a node for good: drain it, end its daemon, and delete it from cluster.yaml on the others.
+
+    A node that is off is only deleted.
+    """
     from ctdbpy.admin.commands import membership
 
     confirm(session, membership.remove, node=node, clients_limit_s=clients_limit_s, give_up=give_up)
     session.show_result(
         session.run(
-            membership.remove, node=node, force=force, clients_limit_s=clients_limit_s, give_up=give_up
+            membership.remove,
+            node=node,
+            force=force,
+            clients_limit_s=clients_limit_s,
+            give_up=give_up,
+            skip_unreachable=skip_unreachable,
         )
     )
 
