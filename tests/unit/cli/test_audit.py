@@ -6,19 +6,25 @@ from __future__ import annotations
 import json
 from dataclasses import replace
 from functools import partial
+from types import SimpleNamespace
 
 import pytest
 
+from ctdbpy.admin.commands.definition import Role
 from ctdbpy.admin.configuration import audit
+from ctdbpy.admin.logins import issuer, network_port
 from ctdbpy.client.authors import Author
 from ctdbpy.client.databases import attach
+from ctdbpy.client.nodes import Cluster
 from ctdbpy.client.presence import may_exist
 from ctdbpy.client.transactions import Transaction
 from ctdbpy.diagnosis import risks
 from ctdbpy.nas.audit import trail
 from ctdbpy.nas.audit.model import ADDED, HIDDEN, Change, Difference
 from ctdbpy.nas.audit.submission import submit
+from ctdbpy.nas.document import Document
 from ctdbpy.nas.domain import completion
+from ctdbpy.nas.entries import WINBIND, Service
 from ctdbpy.runtime.node import Node
 from ctdbpy.servers.domain import membership
 from ctdbpy.servers.storage import share_database
@@ -26,6 +32,9 @@ from ctdbpy.wire.constants import DbFlag
 from ctdbpy.wire.controls import Control
 from tests.unit.cli.test_config import start_all, tunable
 from tests.unit.daemon.conftest import wait_until
+
+INCOMPLETE = {"realm": "AD.EXAMPLE.COM", "workgroup": "AD", "name": "NAS", "dns_servers": [], "replaced": {}}
+INCOMPLETE |= {"registers_dns": True, "is_complete": False, "process": [0, 1]}
 
 
 def environ_of(daemon):
@@ -67,6 +76,31 @@ def test_logins_are_recorded_without_their_secrets_and_without_a_desired_state(d
         assert not may_exist(connection, share_database.DATABASE)
 
 
+def test_opening_and_closing_the_port_of_the_web_ui_is_recorded(daemon):
+    opening = network_port.Opening(("nas.test",), issuer.constrained_ca(["nas.test"]), replaces_ca=False)
+    with daemon.connect() as connection:
+        opened = network_port.open_port(Cluster(connection), opening, "admin", Role.ADMINISTER, 4380)
+        network_port.close_port(Cluster(connection))
+    recorded = texts(daemon)
+    assert sorted(each.partition(" by ")[0] for each in recorded) == [
+        "ca 'browsers' added",
+        "login 'admin' added",
+        "login 'admin' removed",
+        "port 'web UI' added",
+        "port 'web UI' removed",
+    ]
+    assert not [each for each in recorded if opened.token in each or opened.login.mark in each]
+
+
+def test_a_join_is_recorded_when_it_is_complete(daemon, monkeypatch):
+    accepted = Document(entries={Service(WINBIND).key: SimpleNamespace(revision=1, is_settled=True)})
+    monkeypatch.setattr(completion.store, "read", lambda _node: accepted)
+    membership.replace(node_of(daemon), None, {**INCOMPLETE, "after_revision": 0})
+    assert completion.finish(node_of(daemon), own=[0, 1])["is_complete"]
+    fields = "name 'NAS', workgroup 'AD', registers_dns 'yes'"
+    assert texts(daemon) == [f"domain 'AD.EXAMPLE.COM' added by 'alice' with a test: {fields}"]
+
+
 def test_earlier_records_stay_when_the_cluster_gets_a_desired_state(daemon):
     with daemon.connect() as connection:
         submit(connection, [Change("login/early", ADDED)])
@@ -92,9 +126,7 @@ def test_mutes_are_recorded_if_they_change(daemon):
 def test_a_leave_of_the_domain_is_recorded_and_a_failed_join_is_not(daemon, monkeypatch, extra, count):
     monkeypatch.setattr(completion.settings, "store", lambda _record, is_member: None)
     monkeypatch.setattr(completion, "run_on_nodes", lambda *_arguments: None)
-    record = {"realm": "AD.EXAMPLE.COM", "workgroup": "AD", "name": "NAS", "dns_servers": [], "replaced": {}}
-    record |= {"registers_dns": True, "is_complete": False, "process": [0, 1], **extra}
-    membership.replace(node_of(daemon), None, record)
+    membership.replace(node_of(daemon), None, {**INCOMPLETE, **extra})
     assert completion.finish(node_of(daemon), own=[0, 1]) is None
     left = "domain 'AD.EXAMPLE.COM' removed by 'alice' with a test"
     assert [each.partition(":")[0] for each in texts(daemon)] == [left] * count

@@ -12,6 +12,7 @@ import pytest
 
 from ctdbpy.conditions import codes
 from ctdbpy.errors import ServiceError
+from ctdbpy.policy import rules
 from ctdbpy.runtime import service_control, state, supervisor
 from ctdbpy.runtime.node import Node
 from ctdbpy.runtime.supervisor import SupervisedService
@@ -108,17 +109,17 @@ def test_a_restart_that_meets_the_shutdown_is_undone(service: Service, monkeypat
 def test_a_service_without_restarts_is_started_again_when_they_have_expired(
     service: Service, monkeypatch
 ) -> None:
-    monkeypatch.setattr(supervisor, "_WINDOW_S", 0)
+    monkeypatch.setitem(rules.RESTART_SERVER.limits, "window_s", 0)
     service.options["CTDB_SERVICE_RESTARTS"] = "1"
     for _ in range(2):
         service.crash()
         service.monitor()
     service.crash()
-    monkeypatch.setattr(supervisor, "_WINDOW_S", 600)
+    monkeypatch.setitem(rules.RESTART_SERVER.limits, "window_s", 600)
     for _ in range(2):
         with pytest.raises(ServiceError, match="no restart is left"):
             service.monitor()
-    monkeypatch.setattr(supervisor, "_WINDOW_S", 0)
+    monkeypatch.setitem(rules.RESTART_SERVER.limits, "window_s", 0)
     service.monitor()
     assert service_control.processes(service.daemon)
 
