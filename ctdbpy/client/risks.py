@@ -9,12 +9,13 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
+from dataclasses import replace
 
 from ctdbpy.client import mutes
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.quorum import profiles_of
 from ctdbpy.conditions import encoding
-from ctdbpy.conditions.condition import Condition
+from ctdbpy.conditions.condition import Condition, Level, Risk
 from ctdbpy.errors import ProtocolError
 from ctdbpy.wire.constants import UNKNOWN_PNN
 from ctdbpy.wire.controls import Control
@@ -26,7 +27,7 @@ from ctdbpy.wire.srvids import SRVID_RISKS
 def report_risks(connection: Connection, pnn: int, risks: Iterable[Condition]) -> None:
     """Replace a node's risks. The daemon tells the other nodes those of its own node."""
     if connection.pnn not in nodes_with_reports(profiles_of(connection)):
-        mutes.store_list(connection, f"node.{pnn:d}", list(map(encoding.encode, risks)))
+        mutes.store_list(connection, f"node.{pnn:d}", encode_for_older(risks))
         return
     connection.message(connection.pnn, SRVID_RISKS, NodeRisks.of(pnn, risks).pack())
     # The daemon has sent them on when it answers this.
@@ -52,6 +53,14 @@ def risks_in(
 def nodes_with_reports(profiles: Mapping[int, Profile]) -> set[int]:
     """The nodes whose daemons keep risks, and send them to each other."""
     return {pnn for pnn, each in profiles.items() if RISK_REPORTS in each.features}
+
+
+def encode_for_older(risks: Iterable[Condition]) -> list[str]:
+    """Risks for 0.5 and 0.4. These go by the level if they lack a code, and a possible risk must not count."""
+    return [
+        encoding.encode(replace(each, level=Level.OK) if each.code.risk is Risk.POSSIBLE else each)
+        for each in risks
+    ]
 
 
 def _read_older_file(connection: Connection, pnn: int) -> list[Condition]:

@@ -13,7 +13,7 @@ from ctdbpy.client.connection import Connection
 from ctdbpy.client.nodes import Cluster, connected
 from ctdbpy.client.presence import Unreadable
 from ctdbpy.client.quorum import profiles_of
-from ctdbpy.client.risks import nodes_with_reports, read_risks, report_risks
+from ctdbpy.client.risks import encode_for_older, nodes_with_reports, read_risks, report_risks
 from ctdbpy.conditions import codes, encoding
 from ctdbpy.conditions.condition import Condition
 from ctdbpy.config.paths import Paths
@@ -135,7 +135,7 @@ def _exchange_with_older_nodes(connection: Connection, found: list[Condition]) -
         sorted(others.intersection(connected(nodes))),
         EXCHANGE_RISKS,
         pnn=connection.pnn,
-        risks=list(map(encoding.encode, found)),
+        risks=encode_for_older(found),
     )
     after = read_risks(connection)
     for pnn, theirs in replies.items():

@@ -14,7 +14,7 @@ from typing import Final
 
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.mutes import Mute, store_mutes
-from ctdbpy.client.risks import read_risks, report_risks
+from ctdbpy.client.risks import encode_for_older, read_risks, report_risks
 from ctdbpy.conditions import encoding
 from ctdbpy.config.paths import Paths
 from ctdbpy.config.schema import mounts
@@ -70,7 +70,7 @@ def exchange(node: Node, *, pnn: int, risks: list[str]) -> list[str]:
     """Take another node's risks, and return those of this one. Daemons before 0.6 do not send them."""
     with connect(node) as connection:
         report_risks(connection, pnn, map(encoding.decode, risks))
-        return list(map(encoding.encode, read_risks(connection).get(connection.pnn, ())))
+        return encode_for_older(read_risks(connection).get(connection.pnn, ()))
 
 
 def mute(node: Node, *, code: str, subjects: list[str], reason: str) -> None:

@@ -18,7 +18,7 @@ from ctdbpy.net.links.tls import HandshakeError, TlsConnection
 TLS_PREFIX: Final = b"\x16\x03"
 HANDSHAKE_TIMEOUT_S: Final = 1.0
 NO_TLS_REASON: Final = (
-    "it does not answer with TLS: it has no cluster key, runs release 0.1 or Samba's ctdbd, "
+    "it does not answer with TLS: it has no cluster key, runs Samba's ctdbd, "
     "or its daemon hangs or is shutting down"
 )
 

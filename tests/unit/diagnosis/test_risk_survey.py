@@ -9,7 +9,9 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from ctdbpy.admin.logins import issuer
-from ctdbpy.conditions import codes
+from ctdbpy.client.risks import encode_for_older
+from ctdbpy.conditions import codes, encoding
+from ctdbpy.conditions.condition import Level
 from ctdbpy.diagnosis.risk_survey import select_risks
 from ctdbpy.servers.api.expiry import find_expiring
 
@@ -46,3 +48,9 @@ def test_certificates_are_named_in_their_last_month(tmp_path):
         0,
         2,
     ]
+
+
+def test_a_possible_risk_is_no_warning_for_a_release_that_lacks_its_code(monkeypatch):
+    risks = [codes.NFS_UMASK_IGNORED(path="/a"), codes.CEPH_FUSE_PAGE_CACHE(mount_point="/b")]
+    monkeypatch.setattr(encoding, "CATALOGUE", {})
+    assert [encoding.decode(each).level for each in encode_for_older(risks)] == [Level.OK, Level.WARNING]
