@@ -11,10 +11,12 @@ from pathlib import Path
 
 import pytest
 
+from ctdbpy.cli.compat.ctdb.stranded import STRANDED_AFTER_S
 from ctdbpy.lab import Lab
 from ctdbpy.lab.services import USER, Cluster
 from ctdbpy.lab.stack import booted
 from ctdbpy.lab.stack.booted import ADDRESSES, BootedLab
+from ctdbpy.wire.constants import NodeFlag
 from tests.cluster.initiators import INITIATOR
 from tests.cluster.installed import (
     JOIN,
@@ -171,3 +173,15 @@ def test_nodes_that_are_lost_for_good_are_removed():
         cluster.stop("n2")
         lab.wait_for("n0", "ctdb attach kept.tdb persistent && ctdb pstore kept.tdb key value")
         assert [each["node"] for each in json.loads(run("--json node list"))["nodes"]] == [0, 1, 2]
+
+
+@pytest.mark.release
+def test_upstreams_probe_fails_on_a_node_that_has_lost_the_quorum():
+    with Lab(nodes=3, clients=0) as lab:
+        cluster = Cluster(lab, "ctdbpy")
+        cluster.configure()
+        cluster.up()
+        for host in ("n1", "n2"):
+            cluster.stop(host)
+        lab.wait_for("n0", "ctdb nodestatus | grep UNHEALTHY", timeout_s=3 * STRANDED_AFTER_S)
+        assert lab.run("n0", ["ctdb", "nodestatus"], check=False).returncode == NodeFlag.UNHEALTHY

@@ -26,7 +26,6 @@ from ctdbpy.lab.stack import StackSpec
 from ctdbpy.nas.entries import NFS, SAMBA, Export, Share
 from ctdbpy.nas.kinds.account.model import Group, User
 from ctdbpy.servers.nfs.client_rules import normalize_clients
-from ctdbpy.servers.smb.subject import RESTART_SAMBA
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.records import db_id_of
 from tests.cluster.access_seeds.case import (
@@ -196,7 +195,9 @@ class Stage:
         self._set_passwords([name for name in USERS if not outcome.before.get(User, name)])
         if self._has_preloaded_homes:
             # A reload does not make smbd forget these shares.
-            change.run_here(self._cluster, RESTART_SAMBA, start=True)
+            # A health check takes this lock, and must not see the restart.
+            script = "/etc/ctdb/events/legacy/50.samba.script"
+            self.shell(f"flock --close /var/lib/ctdb/scripts/monitor/samba {script} startup")
             self._lab.wait_for(_NODE, "ss -Hltn sport = 445 | grep .")
         self._has_preloaded_homes = case.mentions("auto services") or case.mentions("preload")
 

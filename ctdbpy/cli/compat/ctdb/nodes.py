@@ -78,7 +78,7 @@ def do_status(tool: Tool) -> None:
 
 
 def do_nodestatus(tool: Tool, which: str | None = None) -> int:
-    nodes = _with_known_state(tool, tool.parse_nodes(which))
+    nodes = with_stranded_unhealthy(tool, _with_known_state(tool, tool.parse_nodes(which)))
     online = _partially_online(tool, nodes)
     if tool.options.is_machine:
         _print_table(tool, nodes, online)

@@ -28,14 +28,15 @@ STRANDED_AFTER_S: Final = 30
 
 
 def with_stranded_unhealthy(tool: Tool, nodes: Sequence[NodeEntry]) -> list[NodeEntry]:
-    """The nodes, with this one UNHEALTHY if it is stranded."""
+    """These nodes, with this one UNHEALTHY if it is stranded."""
     # With all nodes connected, they share the fault, and none is better than this one.
-    is_apart = any(each.flags & NodeFlag.DISCONNECTED and not each.flags & NodeFlag.DELETED for each in nodes)
+    members = [each for each in tool.nodes if not each.flags & NodeFlag.DELETED]
+    is_apart = any(each.flags & NodeFlag.DISCONNECTED for each in members)
     if not is_apart or tool.cmd_pnn != tool.pnn:
         return list(nodes)
     report = tool.connection.try_ask(Control.GET_REASONS, tool.pnn) or ReasonReport()
     leader = tool.connection.try_ask(Control.GET_LEADER)
-    if not is_stranded(report, nodes, leader) or _waits_for_pacemaker():
+    if not is_stranded(report, members, leader) or _waits_for_pacemaker():
         return list(nodes)
     return [
         replace(each, flags=each.flags | NodeFlag.UNHEALTHY) if each.pnn == tool.pnn else each
