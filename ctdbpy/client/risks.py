@@ -56,7 +56,7 @@ def nodes_with_reports(profiles: Mapping[int, Profile]) -> set[int]:
 
 
 def encode_for_older(risks: Iterable[Condition]) -> list[str]:
-    """Risks for 0.5 and 0.4. These go by the level if they lack a code, and a possible risk must not count."""
+    """Risks for 0.5 and 0.4. They go by the level of an unknown code, and a possible risk must not count."""
     return [
         encoding.encode(replace(each, level=Level.OK) if each.code.risk is Risk.POSSIBLE else each)
         for each in risks
