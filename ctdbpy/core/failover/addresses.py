@@ -143,6 +143,9 @@ class LocalAddresses:
         if exclude:
             problem = await exclude() or self.why_not_take()
             if entry.request_serial != request_serial:
+                if not entry.is_local:
+                    # A run has given it to another node, which may have got this node's release afterwards.
+                    self.takeover_run_reason = f"a takeover run has overtaken the move of {entry.address}"
                 return SUPERSEDED
             if problem:
                 self.table.clear_local(entry)

@@ -125,6 +125,23 @@ def test_a_failback_keeps_the_session_and_does_not_wait_for_it(failback):
     assert (scene.mount.smbd, second.smbd) == (scene.smbd, smbd)
 
 
+def test_an_address_is_served_again_after_the_late_releases_of_a_move_that_a_run_has_overtaken():
+    scene = Scene()
+    components = scene.new.node.node.components
+    release_elsewhere = components.takeovers.release_elsewhere
+
+    async def release_late(*arguments, **options):
+        await components.runner.sleep(3)
+        return await release_elsewhere(*arguments, **options)
+
+    components.takeovers.release_elsewhere = release_late
+    scene.move(scene.new).act("disable", scene.new, 2)
+    assert any(scene.address in each.assigned for each in (scene.old, scene.third))
+    scene.run(2)
+    assert any(scene.address in each.assigned for each in (scene.old, scene.third))
+    assert not scene.smbd.is_dead
+
+
 def test_a_release_that_a_takeover_supersedes_leaves_its_connections_listed():
     scene = Scene()
     scene.new.node.stall(0.3)
