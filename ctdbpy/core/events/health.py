@@ -94,6 +94,8 @@ class HealthMonitor:
         #: The result that `check_now` has promised, and when it was last asked for.
         self._request: Promise[CheckResult] | None = None
         self._requested_s = 0.0
+        #: When the last `monitor` event began.
+        self._began_s = 0.0
         #: The result that `check_faults` has promised.
         self._faults_request: Promise[CheckedFaults] | None = None
         self._script_faults = Faults()
@@ -114,6 +116,8 @@ class HealthMonitor:
         elif state.parts.fault:
             request.resolve(CheckResult.BAD)  # Its check may hang.
         elif self._is_busy:
+            # That check may have been waiting for a fault of all nodes, so its time counts as a delay.
+            self._requested_s = self._began_s
             self._is_outdated = True
             self._events.stop("monitor")
         else:
@@ -293,7 +297,7 @@ class HealthMonitor:
     async def _run_monitor(self) -> None:
         state = self._state
         began_s, suspensions = state.now_s, state.lease.suspensions
-        self._is_outdated = False
+        self._began_s, self._is_outdated = began_s, False
         known = self._faults_to_pass_over()
         result = await self._events.run("monitor", known=known)
         self._is_busy = False

@@ -351,6 +351,18 @@ def test_a_fault_of_all_nodes_cuts_no_kept_client(name):
     scene.assert_kept()
 
 
+def test_a_shared_fault_that_ends_just_after_the_leader_has_restarted_a_waiting_check_moves_nothing():
+    scene = Scene()
+    services = scene.cluster.services
+    # The last move has disabled takeover runs, so the other nodes' own checks begin before the leader asks.
+    services.shared_fault(scene.old.node)
+    services._waiting = {scene.new.pnn, scene.third.pnn}
+    scene.run(1.1)
+    services._end_shared_fault()
+    scene.run(3)
+    assert scene.address in scene.old.assigned and not scene.smbd.is_dead
+
+
 def test_kept_clients_wait_while_no_node_has_their_address():
     scene = moved()
     for node in scene.cluster.nodes:
