@@ -59,7 +59,7 @@ def why_wrong(advice: str) -> str:
     ("advice", "reason"),
     [
         ("node remove {} --skip-unreachable", ""),
-        ("node add n3=10.0.0.4 --skip-unreachable", "no '--skip-unreachable'"),
+        ("node add n3=10.0.0.4 --force", "no '--force'"),
         ("node delete 2", "no 'delete'"),
     ],
 )

@@ -11,7 +11,7 @@ import base64
 import socket
 from collections.abc import Iterator
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from ipaddress import ip_address
 from pathlib import Path
 from typing import Final
@@ -49,28 +49,42 @@ _NOT_COPIED: Final = ("/var/", "/etc/krb5.", "/etc/nsswitch.conf")
 _HEALTH_TIMEOUT_S: Final = 180.0
 
 
+@dataclass(frozen=True, slots=True)
+class Choices:
+    """What the administrator has asked for.
+
+    copies: the host gets this node's smb.conf, NFS settings and event scripts.
+    skip_unreachable: cluster.yaml changes although further nodes are off.
+    """
+
+    copies: bool = True
+    skip_unreachable: bool = False
+    site: str = ""
+    new_arbiter: str = ""
+
+
 @dataclass(slots=True)
 class Enrolment:
     """A host that has passed all checks. plan: None if the cluster file has the node already.
 
+    lost: the node in whose place it comes. That has the same number if it has the same address.
     own_address: this node is alone, and has to restart with this address first. Then there is no plan yet.
     """
 
     node: ClusterNode
     text: str
     plan: RolloutPlan | None = None
+    lost: ClusterNode | None = None
     new_arbiter: str = ""
     own_address: str = ""
     files: list[CopiedFile] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
 
 
-def prepare_new(
-    cluster: Cluster, paths: Paths, new: NewNode, site: str, *, copies: bool, new_arbiter: str = ""
-) -> Enrolment:
+def prepare_new(cluster: Cluster, paths: Paths, new: NewNode, choices: Choices) -> Enrolment:
     """Check a host for a further node. Raises ClientError and ConfigError; nothing is changed."""
     file = edits.read_file(cluster)
-    node = next((each for each in file.nodes if each.address == new.address and not each.deleted), None)
+    node = _node_at(file, new.address)
     if node and node.number in connected(cluster.nodes()) and _is_finished(node):
         raise InvalidArgument(f"cannot add {new.address}: it is {node.title} already")
     _require_public_targets(cluster, file, new)
@@ -83,45 +97,58 @@ def prepare_new(
             f"cannot add {new.address}: it is {node.title} already; see 'ctdbctl node replace'"
         )
     if node:
-        return _checked(cluster, paths, Enrolment(node, file.text), file.lock, copies=copies)
+        return _checked(cluster, paths, Enrolment(node, file.text, lost=node), choices)
+
     is_name_free = all(each.name != report.name for each in file.nodes)
     name = new.name or (report.name if is_name_free else "")
-    number = max(each.number for each in file.nodes) + 1
-    node = ClusterNode(number, new.address, name, site=site or file.effective_main_site)
+    node = ClusterNode(_next_number(file), new.address, name, site=choices.site or file.effective_main_site)
     node, note = second_addresses.add_to_node(file, own, node, (ours, report), load(paths).port)
     text = edits.with_node(file, node)
-    if new_arbiter:
+    if choices.new_arbiter:
         grown = read_cluster(text, file.source)
-        arbiter.check_host(new_arbiter, grown)
-        text = arbiter.with_arbiter(grown, new_arbiter)
-    enrolment = Enrolment(node, text, new_arbiter=new_arbiter, own_address=address)
+        arbiter.check_host(choices.new_arbiter, grown)
+        text = arbiter.with_arbiter(grown, choices.new_arbiter)
+    enrolment = Enrolment(node, text, new_arbiter=choices.new_arbiter, own_address=address)
     if address:
         enrolment.warnings.append(
             f"this node restarts with the address {address}, which disconnects its clients; "
             "that address must not change afterwards"
         )
     else:
-        enrolment.plan = edits.plan(cluster, file, text, skip_unreachable=None)
-    if note:
-        enrolment.warnings.append(note)
-    if any(each.fences for each in file.nodes):
-        enrolment.warnings.append(f"{node.title} has no fence device: add one to cluster.yaml")
+        enrolment.plan = edits.plan(cluster, file, text, skip_unreachable=choices.skip_unreachable)
+    enrolment.warnings += _left_to_do(file, node, note)
     if file.addresses and all(each.nodes is not None and each.site != node.site for each in file.addresses):
         enrolment.warnings.append(
             f"no public address names {node.title}: add it to their 'nodes' in cluster.yaml"
         )
-    return _checked(cluster, paths, enrolment, file.lock, copies=copies)
+    return _checked(cluster, paths, enrolment, choices)
 
 
-def prepare_successor(cluster: Cluster, paths: Paths, pnn: int, *, copies: bool) -> Enrolment:
-    """Check the host that now has a node's address. Raises as `prepare_new` does."""
+def prepare_successor(cluster: Cluster, paths: Paths, pnn: int, address: str, choices: Choices) -> Enrolment:
+    """Check the host that takes the place of a lost node. Raises as `prepare_new` does.
+
+    address: the host's private address, or "" if it has that of the node.
+    """
     file = edits.read_file(cluster)
-    if (node := file.node(pnn)) is None:
-        raise NotFound(f"cannot replace node {pnn}: there is no such node")
-    if pnn in connected(cluster.nodes()) and _is_finished(node):
-        raise ClientError(f"cannot replace {node.title}: it is connected; power its old host off first")
-    _look(cluster, file, NewNode(node.address, node.name))
-    return _checked(cluster, paths, Enrolment(node, file.text), file.lock, copies=copies)
+    lost = _node_to_replace(file, pnn, address)
+    is_moved = address not in ("", lost.address)
+    if lost.number in connected(cluster.nodes()) and (is_moved or _is_finished(lost)):
+        raise ClientError(f"cannot replace {lost.title}: it is connected; power its old host off first")
+    if not is_moved:
+        _look(cluster, file, NewNode(lost.address, lost.name))
+        return _checked(cluster, paths, Enrolment(lost, file.text, lost=lost), choices)
+
+    if other := _node_at(file, address):
+        raise InvalidArgument(f"cannot replace {lost.title} by {address}: that is {other.title}")
+    own, ours, report = _look(cluster, file, NewNode(address, lost.name))
+    # A number keeps its address, so the old host can never pass for its successor. The fence devices would
+    # power off the old host, and report success.
+    node = replace(lost.with_second_address(""), number=_next_number(file), address=address, fences=())
+    node, note = second_addresses.add_to_node(file, own, node, (ours, report), load(paths).port)
+    text = edits.with_successor(file, lost, node)
+    plan = edits.plan(cluster, file, text, skip_unreachable=choices.skip_unreachable)
+    enrolment = Enrolment(node, text, plan, lost, warnings=list(_left_to_do(file, node, note)))
+    return _checked(cluster, paths, enrolment, choices)
 
 
 def run(cluster: Cluster, paths: Paths, enrolment: Enrolment) -> None:
@@ -137,13 +164,10 @@ def run(cluster: Cluster, paths: Paths, enrolment: Enrolment) -> None:
     if enrolment.new_arbiter:
         cluster.progress("the arbiter answers")
         arbiter.install(paths, enrolment.new_arbiter, file)
+    if enrolment.lost and enrolment.lost.number not in connected(cluster.nodes()):
+        _give_up(cluster, enrolment.lost.number)
     if enrolment.plan:
         edits.roll_out(cluster, enrolment.plan)
-    elif node.number not in connected(cluster.nodes()):
-        with suppress(Refused):  # Usually nothing waits for that any more.
-            connection.ask(Control.CONFIRM_FENCED, node.number, destnode=connection.ask(Control.GET_LEADER))
-        # Otherwise the node would learn that it was drained, and stay stopped.
-        records.delete(connection, node.number)
     cluster.progress("its daemon has started")
     setup.request_all([node], prefix, host_steps.start)
     try:
@@ -154,6 +178,44 @@ def run(cluster: Cluster, paths: Paths, enrolment: Enrolment) -> None:
     setup.request_all([node], prefix, host_steps.finish)
     if enrolment.new_arbiter and len(file.at_site(file.effective_main_site)) == 2:
         arbiter.wait_ready(cluster, enrolment.new_arbiter)
+
+
+def _node_at(file: ClusterFile, address: str) -> ClusterNode | None:
+    return next((each for each in file.nodes if each.address == address and not each.deleted), None)
+
+
+def _next_number(file: ClusterFile) -> int:
+    return max(each.number for each in file.nodes) + 1
+
+
+def _node_to_replace(file: ClusterFile, pnn: int, address: str) -> ClusterNode:
+    """The node with this number. If an interrupted run has deleted it, its unfinished successor."""
+    if node := file.node(pnn):
+        return node
+    if all(each.number != pnn for each in file.nodes):
+        raise NotFound(f"cannot replace node {pnn}: there is no such node")
+    successor = _node_at(file, address)
+    if successor is None or _is_finished(successor):
+        raise NotFound(
+            f"cannot replace node {pnn}: it was removed or replaced; see 'ctdbctl node add --help'"
+        )
+    return successor
+
+
+def _left_to_do(file: ClusterFile, node: ClusterNode, second_path_note: str) -> Iterator[str]:
+    if second_path_note:
+        yield second_path_note
+    if any(each.fences for each in file.nodes):
+        yield f"{node.title} has no fence device: add one to cluster.yaml"
+
+
+def _give_up(cluster: Cluster, pnn: int) -> None:
+    """The administrator has said that this node's host is off for good."""
+    connection = cluster.connection
+    with suppress(Refused):  # Usually nothing waits for that any more.
+        connection.ask(Control.CONFIRM_FENCED, pnn, destnode=connection.ask(Control.GET_LEADER))
+    # Otherwise a successor with its number would learn that it was drained, and stay stopped.
+    records.delete(connection, pnn)
 
 
 def _address_towards(file: ClusterFile, peer: str) -> str:
@@ -212,11 +274,12 @@ def _look(cluster: Cluster, file: ClusterFile, new: NewNode) -> tuple[ClusterNod
     return own, ours, theirs
 
 
-def _checked(cluster: Cluster, paths: Paths, enrolment: Enrolment, lock: str, *, copies: bool) -> Enrolment:
+def _checked(cluster: Cluster, paths: Paths, enrolment: Enrolment, choices: Choices) -> Enrolment:
     document = change.read(cluster).document
     wanted = [each.script for each in document.values(Service) if each.is_on]
-    enrolment.files = list(_files(paths, wanted, enrolment.warnings, copies=copies))
-    enrolment.warnings += enrolment.plan.warnings if enrolment.plan else ()
+    enrolment.files = list(_files(paths, wanted, enrolment.warnings, copies=choices.copies))
+    if enrolment.plan:
+        enrolment.warnings += [*enrolment.plan.warnings, *edits.describe_absent(enrolment.plan)]
     prefix = _prefix(enrolment.node.address)
     file = edits.read_file(cluster)
     own = file.node(cluster.connection.pnn) or enrolment.node
@@ -230,7 +293,7 @@ def _checked(cluster: Cluster, paths: Paths, enrolment: Enrolment, lock: str, *,
                 "or first disable that script on all nodes"
             )
         enrolment.warnings.append(f"{reason}, so {nlm_forwarding.REFUSAL_NOTE}")
-    with setup.probe_file("" if enrolment.node.site else lock, prefix) as probe:
+    with setup.probe_file("" if enrolment.node.site else file.lock, prefix) as probe:
         setup.request_all(
             [enrolment.node],
             prefix,

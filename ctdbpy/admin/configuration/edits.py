@@ -11,7 +11,7 @@ from ctdbpy.admin.configuration.rollout import SKIP_UNREACHABLE, RolloutPlan, ap
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.config.schema.cluster_file import ClusterAddress, ClusterFile, ClusterNode
 from ctdbpy.config.yaml.reader import read_cluster
-from ctdbpy.config.yaml.text_edits import with_items
+from ctdbpy.config.yaml.text_edits import with_items, with_value
 from ctdbpy.config.yaml.writer import format_address, format_node
 from ctdbpy.errors import ClientError
 from ctdbpy.runtime.node_actions import run_on_node
@@ -53,6 +53,27 @@ def without_node(file: ClusterFile, node: ClusterNode) -> str:
     text = with_items(file.text, "addresses", changed, [], file.source) if changed else file.text
     deleted = format_node(ClusterNode(node.number, "", deleted=True))
     return with_items(text, "nodes", {file.nodes.index(node): deleted}, [], file.source)
+
+
+def with_successor(file: ClusterFile, lost: ClusterNode, node: ClusterNode) -> str:
+    """The text in which a node is deleted, and a new one at its site has its public addresses."""
+
+    def renumbered(numbers: frozenset[int]) -> frozenset[int]:
+        return frozenset(node.number if each == lost.number else each for each in numbers)
+
+    changed: dict[int, list[str] | None] = {}
+    for index, each in enumerate(file.addresses):
+        home = node.number if each.home == lost.number else each.home
+        new = replace(each, nodes=each.nodes and renumbered(each.nodes), home=home)
+        if new != each:
+            changed[index] = format_address(new, renumbered(file.at_site(each.site)))
+    text = with_items(file.text, "addresses", changed, [], file.source) if changed else file.text
+    deleted = format_node(ClusterNode(lost.number, "", deleted=True))
+    text = with_items(text, "nodes", {file.nodes.index(lost): deleted}, [format_node(node)], file.source)
+    # A file that names no main site means that of its first node, which may be another one now.
+    if read_cluster(text, file.source).effective_main_site != file.effective_main_site:
+        text = with_value(text, ("main site",), file.effective_main_site, file.source)
+    return text
 
 
 def with_addresses(file: ClusterFile, added: Collection[ClusterAddress]) -> str:
@@ -101,7 +122,11 @@ def roll_out(cluster: Cluster, checked: RolloutPlan) -> str | None:
         ) from None
     if result.failed:
         raise ClientError("; ".join(result.failed))
-    absent = [
+    return "; ".join([*checked.warnings, *result.warnings, *describe_absent(checked)]) or None
+
+
+def describe_absent(checked: RolloutPlan) -> list[str]:
+    """A warning for each node that misses the edit."""
+    return [
         f"node {pnn} has the old file: run 'ctdbctl config apply' when it is back" for pnn in checked.absent
     ]
-    return "; ".join([*checked.warnings, *result.warnings, *absent]) or None

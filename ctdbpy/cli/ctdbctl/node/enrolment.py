@@ -32,6 +32,9 @@ _copy_option = click.option(
     default=True,
     help="Copy this host's smb.conf, NFS settings, event scripts and their options there (the default).",
 )
+_skip_option = click.option(
+    "--skip-unreachable", is_flag=True, help="Go on without further nodes that cannot be reached."
+)
 _dry_run_option = click.option(
     "--dry-run", is_flag=True, help="Check the host and list the files, but change nothing."
 )
@@ -42,10 +45,19 @@ _dry_run_option = click.option(
 @click.option("--site", default="", help="Its site, if the cluster has several. Default: the main site.")
 @click.option("--arbiter", metavar="HOST[:PORT]", help="For a second node: make this host the arbiter.")
 @_copy_option
+@_skip_option
 @_dry_run_option
 @yes_option
 @click.pass_obj
-def add(session: Session, host: str, site: str, arbiter: str | None, copies: bool, dry_run: bool) -> None:
+def add(
+    session: Session,
+    host: str,
+    site: str,
+    arbiter: str | None,
+    copies: bool,
+    skip_unreachable: bool,
+    dry_run: bool,
+) -> None:
     """Make a host a further node, and wait until it serves.
 
     Run it on a node, as root. The host needs the packages, the mount and the accounts of local SMB users,
@@ -57,32 +69,44 @@ def add(session: Session, host: str, site: str, arbiter: str | None, copies: boo
     from ctdbpy.cli.ctdbctl.cluster.questions import resolve_name
 
     new, paths = parse_node(host, resolve_name(host)), Paths.from_environment(os.environ)
-    new_arbiter = parse_host(arbiter) if arbiter else ""
-
-    def prepare(cluster: Cluster) -> Enrolment:
-        return enrolment.prepare_new(cluster, paths, new, site, copies=copies, new_arbiter=new_arbiter)
-
+    choices = enrolment.Choices(copies, skip_unreachable, site, parse_host(arbiter) if arbiter else "")
+    prepare = partial(enrolment.prepare_new, paths=paths, new=new, choices=choices)
     _enrol(session, paths, prepare, "{address} becomes {title}", dry_run=dry_run)
 
 
 @nodes.command("replace")
 @click.argument("node", type=NODE)
+@click.option(
+    "--address",
+    metavar="ADDRESS",
+    help="The new host's private address, if it is another one. The node then gets a new number.",
+)
 @_copy_option
+@_skip_option
 @_dry_run_option
 @yes_option
 @click.pass_obj
-def replace(session: Session, node: int, copies: bool, dry_run: bool) -> None:
+def replace(
+    session: Session, node: int, address: str | None, copies: bool, skip_unreachable: bool, dry_run: bool
+) -> None:
     """Set up a new host, or one with an empty disk, as a node that is lost, and wait until it serves.
 
-    The old host has to be off for good. The new one needs that node's private address, and what `node add`
-    needs.
+    The old host has to be off for good. The new one needs what `node add` needs.
     """
     from ctdbpy.admin.bootstrap import enrolment
+    from ctdbpy.client.addresses import parse_address
 
     paths = Paths.from_environment(os.environ)
-    prepare = partial(enrolment.prepare_successor, paths=paths, pnn=node, copies=copies)
+    prepare = partial(
+        enrolment.prepare_successor,
+        paths=paths,
+        pnn=node,
+        address="" if address is None else parse_address(address).host,
+        choices=enrolment.Choices(copies, skip_unreachable),
+    )
     question = (
-        "the host at {address} becomes {title}; go on only if that node's old host is off, and stays off"
+        "the host at {address} becomes {title}; go on only if the old host at {old_address} is off, "
+        "and stays off"
     )
     _enrol(session, paths, prepare, question, dry_run=dry_run)
 
@@ -97,7 +121,7 @@ def replace(session: Session, node: int, copies: bool, dry_run: bool) -> None:
     is_flag=True,
     help="Drain it even if no other node can serve an address, or if records may be lost.",
 )
-@click.option("--skip-unreachable", is_flag=True, help="Go on without further nodes that cannot be reached.")
+@_skip_option
 @yes_option
 @click.pass_obj
 def remove(
@@ -135,7 +159,8 @@ def _enrol(
     if dry_run:
         text = f"all checks passed; {node.title} would get {', '.join(['cluster.yaml', 'the key', *files])}"
     else:
-        question = question.format(address=node.address, title=node.title)
+        old_address = (checked.lost or node).address
+        question = question.format(address=node.address, title=node.title, old_address=old_address)
         session.confirm(f"{question}; it gets {len(files)} files of this host")
         try:
             if checked.own_address:

@@ -59,3 +59,21 @@ def test_the_only_node_of_an_address_is_not_removed():
     file = read(BLOCKS.replace("[0, b]", "[b]"))
     with pytest.raises(ClientError, match=r"no other node can serve 192\.0\.2\.1"):
         edits.without_node(file, file.nodes[1])
+
+
+@pytest.mark.parametrize("text", [BLOCKS, FLOW])
+def test_a_successor_gets_the_public_addresses_of_the_lost_node(text):
+    file = read(text)
+    file = read(edits.with_successor(file, file.nodes[1], node := ClusterNode(2, "10.0.0.3", "b")))
+    assert file.nodes[1].deleted and file.nodes[2] == node
+    assert [(each.nodes, each.home) for each in file.addresses] == [({0, 2}, 2), (None, None)]
+
+
+def test_a_successor_of_the_first_node_leaves_the_main_site_where_it_is():
+    file = read(
+        "nodes: [{number: 0, address: 10.0.0.1, site: head}, {number: 1, address: 10.1.0.1, site: branch}]\n"
+        "addresses: [{address: 192.0.2.1/24, interfaces: [eth0], site: head}]\n"
+    )
+    file = read(edits.with_successor(file, file.nodes[0], ClusterNode(2, "10.0.0.3", site="head")))
+    assert file.effective_main_site == "head"
+    assert file.addresses[0].nodes == {2}
