@@ -96,6 +96,34 @@ def test_a_change_that_ends_the_service_is_rolled_back(cluster: Cluster) -> None
         assert len(connection.ask(Control.GET_NODEMAP).nodes) == 2
 
 
+@pytest.mark.release
+def test_a_file_that_the_nodes_share_is_changed_and_rolled_back(cluster: Cluster) -> None:
+    lab, shared = cluster.lab, "/cluster/conf/cluster.yaml"
+    lab.shell("n0", f"mkdir /cluster/conf; cp {FILE} {shared}")
+    for host in lab.nodes:
+        lab.shell(host, f"ln -sf {shared} {FILE}")
+    try:
+        lab.path("n0", "/tmp/new.yaml").write_text(GOOD.replace("30s", "32s"))
+        done = apply(lab, "/tmp/new.yaml")
+        assert done.returncode == 0, done
+        assert [stall_limit(lab, host) for host in lab.nodes] == [32_000, 32_000]
+        assert lab.shell("n1", f"cat {shared}.old").strip() == GOOD.strip()
+        lab.path("n0", "/tmp/bad.yaml").write_text(f"{BAD}- {{number: 2, address: 10.77.0.3}}\n")
+        answer = json.loads(apply(lab, "--rollback-after", "5", "/tmp/bad.yaml").stdout)
+        assert answer["rolled_back"] and len(answer["failed"]) == 1, answer
+        assert "32s" in lab.shell("n1", f"cat {shared}") and is_served(lab)
+        for host in lab.nodes:
+            with connect(lab, host) as connection:
+                assert len(connection.ask(Control.GET_NODEMAP).nodes) == 2
+        assert ".before-" not in lab.shell("n1", "ls /cluster/conf")
+    finally:
+        for host in lab.nodes:
+            lab.shell(host, f"cp --remove-destination {shared} {FILE}")
+        lab.path("n0", "/tmp/good.yaml").write_text(GOOD)
+        apply(lab, "/tmp/good.yaml")
+    wait_as_before(cluster)
+
+
 def test_nodes_roll_back_without_the_command_and_without_each_other(cluster: Cluster) -> None:
     lab = cluster.lab
     lab.path("n0", "/tmp/bad.yaml").write_text(BAD)

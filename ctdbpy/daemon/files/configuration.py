@@ -34,9 +34,9 @@ from ctdbpy.config.validation.secrets import file_mode, world_readable_warning
 from ctdbpy.core import effects, inputs
 from ctdbpy.core.quorum import Quorum
 from ctdbpy.daemon.files.known_addresses import KnownAddresses
-from ctdbpy.daemon.files.rollback_file import RollbackFile
+from ctdbpy.daemon.files.rollback_file import RollbackFile, read_if_exists
 from ctdbpy.errors import ConfigError
-from ctdbpy.host.files.atomic import replace_file
+from ctdbpy.host.files.atomic import replace_file, sync
 from ctdbpy.host.ip.addresses import primary_name
 from ctdbpy.wire import extensions
 from ctdbpy.wire.extensions import ConfigurationOperation, ConfigurationReport, TrialStep
@@ -256,7 +256,9 @@ class ConfigurationFiles:
             # Any node may replace a broken file, but it may not change which programs run as root.
             stored = facts_of(self.running)
         else:
-            if request.replaces not in ("", stored[FILES]):
+            # If nodes share one file, the first node has stored the new one for all.
+            is_stored = stored[FILES] == facts_of(loaded)[FILES]
+            if request.replaces not in ("", stored[FILES]) and not is_stored:
                 return ["another file has been kept here meanwhile; look at the present one, and apply again"]
         if request.is_trusted:
             return []
@@ -353,11 +355,17 @@ class ConfigurationFiles:
         try:
             path.parent.mkdir(parents=True, exist_ok=True)
             mode = file_mode(loaded, path.stat().st_mode & 0o7777 if path.exists() else _MODE)
-            if path.exists():
-                replace_file(path.with_name(path.name + OLD_SUFFIX), path.read_bytes(), mode)
+            old, new = read_if_exists(path), text.encode()
+            if old is not None and old != new:
+                replace_file(path.with_name(path.name + OLD_SUFFIX), old, mode)
             if self._previous is not None:
-                self._previous.save(text.encode(), mode)
-            replace_file(path, text.encode(), mode)
+                self._previous.save(new, mode)
+            if old == new:
+                # Nodes that share the file are reading it now.
+                path.chmod(mode)
+                sync(path)
+            else:
+                replace_file(path, new, mode)
         except OSError as error:
             raise ConfigError(f"cannot write '{path}': {error.strerror}") from error
 

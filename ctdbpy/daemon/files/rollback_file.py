@@ -4,6 +4,9 @@
 The copy is next to the cluster file, and its name contains the digest of the unconfirmed file. So a file that
 was edited since is not replaced, and a rollback is a rename, which works on a full disk. The copy is empty if
 the node used upstream's files. The daemon that created it holds a lock on it.
+
+Nodes may share one cluster file, by links to the cluster file system. Then they also share the copy: the first
+node that confirms or rolls back does so for all.
 """
 
 from __future__ import annotations
@@ -27,20 +30,25 @@ class RollbackFile:
 
     def __init__(self, cluster: Path, text: str) -> None:
         self._path = Path(os.path.realpath(cluster))
-        self._text = text
+        self._content = text.encode()
         self._locked: list[BinaryIO] = []
+        self._is_replaced = False
 
     def save(self, new_content: bytes, mode: int) -> None:
         """Write the copy. Call this before the cluster file is replaced with `new_content`."""
         copy = _copy_for(self._path, new_content)
-        replace_file(copy, self._text.encode(), mode)
+        if read_if_exists(copy) != self._content:
+            replace_file(copy, self._content, mode)
         self._locked.append(copy.open("rb"))
-        fcntl.flock(self._locked[-1], fcntl.LOCK_EX | fcntl.LOCK_NB)
+        fcntl.flock(self._locked[-1], fcntl.LOCK_SH | fcntl.LOCK_NB)
+        self._is_replaced = new_content != self._content
 
     def restore(self) -> bool:
         """Roll back. Returns False if no file was stored, or if it has been changed since."""
         try:
-            return _restore(self._path)
+            with suppress(FileNotFoundError):  # A node that shares the file has just renamed the copy.
+                _restore(self._path)
+            return self._is_replaced and read_if_exists(self._path) == (self._content or None)
         finally:
             self.discard()
 
@@ -70,6 +78,14 @@ def restore_at_start(cluster: Path) -> list[str]:
     return [text] if is_restored else []
 
 
+def read_if_exists(path: Path) -> bytes | None:
+    """The content of a file, or None without one. Raises OSError."""
+    try:
+        return path.read_bytes()
+    except FileNotFoundError:
+        return None
+
+
 def _restore(path: Path) -> bool:
     if not path.exists():
         return False
@@ -91,9 +107,9 @@ def _copy_for(path: Path, data: bytes) -> Path:
 
 
 def _is_locked(copy: Path) -> bool:
-    with copy.open("rb") as file:
+    with copy.open("r+b") as file:
         try:
-            fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
+            fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
             return True
     return False

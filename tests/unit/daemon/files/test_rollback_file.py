@@ -76,3 +76,24 @@ def test_an_edit_that_a_dry_run_has_read_is_still_rolled_back(make: Cluster) -> 
         assert not configure(daemon, ConfigurationOperation.STORE, after).problems
         connection.ask(Control.TRY_CONFIGURATION, TrialRequest(TrialStep.ROLL_BACK, 1, 0))
     assert path.read_text() == before
+
+
+def test_each_node_that_shares_the_file_learns_of_its_rollback(tmp_path: Path) -> None:
+    path = tmp_path / "cluster.yaml"
+    nodes = [RollbackFile(path, "old") for _ in range(3)]
+    for each in nodes:
+        each.save(b"new", 0o644)
+        path.write_text("new")
+    assert (restore_at_start(path), path.read_text()) == ([], "new"), "a further node starts"
+    assert [each.restore() for each in nodes] == [True] * 3
+    assert path.read_text() == "old"
+
+
+def test_a_node_that_misses_the_confirmation_leaves_a_shared_file_alone(tmp_path: Path) -> None:
+    path = tmp_path / "cluster.yaml"
+    confirmed, cut_off = RollbackFile(path, "old"), RollbackFile(path, "old")
+    for each in (confirmed, cut_off):
+        each.save(b"new", 0o644)
+    path.write_text("new")
+    confirmed.discard()
+    assert (cut_off.restore(), path.read_text()) == (False, "new")
