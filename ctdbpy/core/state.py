@@ -150,6 +150,8 @@ class NodeConfig:
     release: str = ""
     kernel: str = ""
     boot_id: str = ""
+    #: Pacemaker's resource agent runs this daemon.
+    is_under_agent: bool = False
     source: str = ""
     mutexes: bool = True
     log_level: int = LogLevel.NOTICE

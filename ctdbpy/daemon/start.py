@@ -28,7 +28,7 @@ from ctdbpy.config.configuration import Configuration, load
 from ctdbpy.config.fences import second_decider
 from ctdbpy.config.parsing.addresses import is_local_address
 from ctdbpy.config.paths import Paths
-from ctdbpy.config.schema.settings import Settings
+from ctdbpy.config.schema.settings import Settings, is_written_by_agent
 from ctdbpy.config.schema.storage import driver_of, failover_delay_note, file_system_of
 from ctdbpy.config.validation.plausibility import configuration_errors
 from ctdbpy.core import effects, inputs
@@ -679,6 +679,7 @@ class _Daemon:
             release=ctdbpy.__version__,
             kernel=os.uname().release,
             boot_id=boot_id(),
+            is_under_agent=is_written_by_agent(configuration.paths.conf),
             source=configuration.cluster.source if configuration.cluster else str(configuration.paths.etc),
             mutexes=settings.tdb_mutexes,
             log_level=settings.log_level,

@@ -34,7 +34,7 @@ from ctdbpy.client.quorum import profiles_of
 from ctdbpy.diagnosis.checks.findings import Finding
 from ctdbpy.diagnosis.health import snapshot, verdict
 from ctdbpy.errors import ClientError, InvalidArgument, NeedsForce
-from ctdbpy.maintenance import records, witness
+from ctdbpy.maintenance import impact, records, witness
 from ctdbpy.maintenance.departure import UNKNOWN_COUNT, Departure, GaveUp, new_terms
 from ctdbpy.maintenance.holders import HeldFiles
 from ctdbpy.wire.addresses import PublicIp, PublicIpList
@@ -170,6 +170,8 @@ class Drain:
         """Drain the node: all steps in order. Returns a warning, or ""."""
         check_limit(clients_limit_s)
         node = self._node()
+        if not force and (manager := impact.describe_manager(self._connection, self._pnn)):
+            raise NeedsForce(f"cannot drain node {self._pnn}: {manager}", "if the resource is unmanaged")
         if node.flags & NodeFlag.INACTIVE:
             warning = ""
             if reason:

@@ -107,6 +107,16 @@ def collect(connection: Connection) -> ClusterFacts:
     return ClusterFacts(nodes, quorum, leader != UNKNOWN_PNN)
 
 
+def describe_manager(connection: Connection, pnn: int) -> str:
+    """Why a node cannot stay stopped, and what to do instead; "" if it can. Raises ClientError."""
+    if not profiles_of(connection).get(pnn, Profile(pnn)).is_under_agent:
+        return ""
+    return (
+        f"Pacemaker runs the daemon of node {pnn}, and restarts one that is stopped; "
+        "put the host in standby instead, with 'crm node standby' or 'pcs node standby'"
+    )
+
+
 def _available(connection: Connection, pnn: int) -> frozenset[str]:
     flags = ControlFlag.PUBLIC_IP_ONLY_AVAILABLE
     reply = connection.control(Control.GET_PUBLIC_IPS, destnode=pnn, flags=flags)

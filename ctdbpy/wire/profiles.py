@@ -161,6 +161,11 @@ class Profile(Structure):
         return self.get("domain") == "awaited"
 
     @property
+    def is_under_agent(self) -> bool:
+        """Pacemaker's resource agent runs its daemon, and restarts it if the node is stopped or banned."""
+        return self.get("manager") == "pacemaker"
+
+    @property
     def quorum(self) -> str:
         """The quorum that it needs in order to serve."""
         return self.get("quorum")

@@ -77,6 +77,14 @@ def test_the_agent_starts_watches_and_stops_the_daemon(lab: Lab) -> None:
     seen = lab.run("n0", ["ctdb", "-X", "status"], timeout_s=LIMIT_S).stdout
     assert seen.count("|0|0|0|0|0|0|") == 2, seen
 
+    # A drained node would fail each monitor, also after a restart.
+    refused = lab.ctdbctl("n0", "node", "drain", "1", "--yes", timeout_s=LIMIT_S)
+    assert refused.returncode == 1 and "standby" in refused.stderr, refused
+    assert on_all(lab, "monitor") == [OK, OK]
+    assert "standby" in lab.ctdbctl("n0", "node", "stop", "1", "--yes", timeout_s=LIMIT_S).stderr
+    restart(lab, "n1")
+    assert on_all(lab, "monitor") == [OK, OK]
+
     # After a crash, the agent says that the daemon does not run. So Pacemaker starts it again.
     pid = lab.path("n1", "/run/ctdb/ctdbd.pid").read_text().strip()
     lab.run("n1", ["kill", "-KILL", pid], timeout_s=LIMIT_S)

@@ -124,6 +124,8 @@ def build_question(run: Callable[..., Any], command: Command, arguments: Mapping
 def warned(cluster: Cluster, command: Command, pnn: int | None, address: str = "") -> Iterator[str | None]:
     """Yield the warning for a command's answer. A timeout gets it, too, since the change may be made."""
     warning = _warning(partial(_check, cluster), command, pnn, address)
+    if pnn is not None and DEFINITIONS[command].impact in ("stop", "shutdown"):
+        warning = "; ".join(filter(None, [warning, impact.describe_manager(cluster.connection, pnn)])) or None
     try:
         yield warning
     except TimeUp as error:

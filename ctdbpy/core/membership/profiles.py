@@ -100,6 +100,7 @@ def own_profile(state: State) -> Profile:
         "failed": join_names(state.faults.failed),
         "hung": join_names(state.faults.hung),
         "domain": "awaited" if state.awaits_domain else "",
+        "manager": "pacemaker" if state.config.is_under_agent else "",
         "paused": "yes" if state.is_cluster_paused else "",
         "arbiter": _arbiter_field(state),
         "unfenced": " ".join(map(str, state.pending_fences)),

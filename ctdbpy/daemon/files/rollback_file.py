@@ -5,8 +5,8 @@ The copy is next to the cluster file, and its name contains the digest of the un
 was edited since is not replaced, and a rollback is a rename, which works on a full disk. The copy is empty if
 the node used upstream's files. The daemon that created it holds a lock on it.
 
-Nodes may share one cluster file, by links to the cluster file system. Then they also share the copy: the first
-node that confirms or rolls back does so for all.
+Nodes may share one cluster file, by links to the cluster file system. Then they also share the copy: the
+first node that confirms or rolls back does so for all.
 """
 
 from __future__ import annotations
