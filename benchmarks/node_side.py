@@ -7,6 +7,7 @@ PYTHONPATH chooses the tree. So this uses only those parts of the lab that the e
 from __future__ import annotations
 
 import json
+import os
 import sys
 import time
 from collections.abc import Iterator
@@ -52,8 +53,8 @@ COMMANDS = {
     },
 }
 
-_FAILOVER_EVENTS = """
-set -e
+_FAILOVER_EVENTS = f"""
+export CTDBPY_PYTHON={sys.executable} PYTHONPATH={os.environ["PYTHONPATH"]}
 cd /etc/ctdb/events/legacy
 for event in 'releaseip pub0 192.0.2.1 24' 'takeip pub0 192.0.2.1 24' ipreallocated; do
     for script in 00.ctdb 60.nfs 61.nlm-forward 70.iscsi; do ./$script.script $event; done
