@@ -337,3 +337,13 @@ def test_the_migration_is_finished_and_a_purge_of_ctdb_harms_nothing(lab):
     assert lab.on_nodes(files) == before
     lab.on_nodes("systemctl restart ctdbpyd; systemctl is-active ctdbpy-exporter")
     _wait_serving(lab)
+
+
+def test_a_role_that_installs_ctdb_does_not_remove_a_serving_node(lab):
+    first = lab.nodes[0]
+    if not first.path("/usr/bin/ctdbctl").exists():
+        first.shell(f"{_MIGRATE} --yes", timeout_s=900)
+    install = "DEBIAN_FRONTEND=noninteractive apt-get --yes install /var/lib/ctdbpy-migrate/*/ctdb.deb 2>&1"
+    refused = first.run(install, timeout_s=300)
+    assert refused.returncode and "stop the daemon first" in refused.stdout, refused
+    first.shell("systemctl is-active ctdbpyd; ctdb nodestatus all; apt-get check")

@@ -77,5 +77,6 @@ def test_a_server_keeps_its_users_and_their_rights(prefix):
         smb_conf = first.shell("cat /etc/samba/smb.conf")
         for damage in ("true", "systemctl stop ctdbpyd", "echo [ >/etc/ctdbpy/cluster.yaml"):
             assert "several nodes" in first.run(f"{damage}; ctdbctl serve --undo --yes").stderr
+        assert "stop the daemon first" in lab.nodes[1].run("dpkg --remove ctdbpy").stderr
         first.shell("dpkg --remove ctdbpy")
         assert first.shell("cat /etc/samba/smb.conf") == smb_conf and first.run("pgrep smbd").returncode
