@@ -1573,6 +1573,28 @@ NFS_ACLS_IGNORED: Final = _code(
     subject="path",
     risk=Risk.POSSIBLE,
 )
+NFS_EXPORT_IDS_DIFFER: Final = _code(
+    "nfs_export_ids_differ",
+    _WARNING,
+    "the export {path!r} has {here} here, but {there} on node {peer}",
+    "These ids are a part of each file handle. When an address moves between the two nodes, its NFS clients "
+    "get stale file handles, and have to mount again.",
+    "give the export the same ids in the files of all nodes",
+    subject="path",
+    risk=Risk.PROVEN,
+)
+NFS_EXPORT_ON_FUSE: Final = _code(
+    "nfs_export_on_fuse",
+    _WARNING,
+    "the export {path!r} is on a FUSE mount ({kind}), so its clients may get stale file handles after a "
+    "failover",
+    "A node can open a file of a FUSE mount by its handle only if the FUSE client supports that, and has the "
+    "same number for the file as on the other nodes.",
+    "on CephFS and GlusterFS, install NFS-Ganesha's FSAL on all nodes, and add the export again; on another "
+    "file system, test a move with a client that has a file open",
+    subject="path",
+    risk=Risk.POSSIBLE,
+)
 NFS_ACL_MISREAD: Final = _code(
     "nfs_acl_misread",
     _WARNING,
@@ -1971,6 +1993,16 @@ SETTING_IGNORED: Final = _code(
     _ERROR,
     "{problem}",
     "The daemon starts in spite of this line, but does not do what it says.",
+)
+UNUSED_FILE_EDITED: Final = _code(
+    "unused_file_edited",
+    _WARNING,
+    "'{path}' was changed after '{cluster_file}', but the daemon reads only the latter",
+    "An administrator, or a role that was written for ctdbd, has edited one of upstream's files. Since this "
+    "node has a cluster.yaml, that has no effect.",
+    "make the change with ctdbctl, remove that file, and take the step out of the role",
+    subject="path",
+    risk=Risk.PROVEN,
 )
 SETTING_DOUBTFUL: Final = _code(
     "setting_doubtful",

@@ -29,7 +29,7 @@ from ctdbpy.runtime.node_actions import run_on_nodes
 from ctdbpy.runtime.state import StateFile
 from ctdbpy.servers import stored_needs
 from ctdbpy.servers.api.api_database import read_local_copy
-from ctdbpy.servers.nfs import default_acls
+from ctdbpy.servers.nfs import default_acls, file_handles
 from ctdbpy.servers.smb import agreement, configuration_cache
 from ctdbpy.servers.storage import location_agreement
 from ctdbpy.wire.constants import NodeFlag
@@ -89,6 +89,7 @@ def _find(node: Node, connection: Connection) -> list[Condition]:
         found += location_agreement.check(connection, _served_directories(node))
         exports = store.last_applied(node).values(Export)
         found += default_acls.find_risks(node, [each.path for each in exports])
+        found += file_handles.find_risks(node, connection)
         found += _find_expiring(connection)
     except CtdbpyError as error:
         return [codes.CHECK_FAILED(error=error)]

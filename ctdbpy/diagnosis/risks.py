@@ -32,6 +32,7 @@ from ctdbpy.wire.records import db_id_of
 
 #: Logins and containers keep mounting there.
 _BUSY_PLACES: Final = ("/run/", "/var/", "/tmp/")
+_EXPORT_DIRECTORIES: Final = (Path("/etc/ganesha"), Path("/etc/exports.d"))
 _MUTES: Final = Record("ctdbpy muted risks", Mute)
 _DAEMON_TIMEOUT_S, _SURVEY_TIMEOUT_S = 5.0, 45.0
 
@@ -49,7 +50,7 @@ def inputs(node: Node) -> int:
         if not (each.is_disk and each.mount_point.startswith(_BUSY_PLACES))
     ]
     own = Paths.from_environment(node.environ).cluster.parent
-    for directory in (own, node.base, node.base / "events/legacy", Path("/etc/ganesha")):
+    for directory in (own, node.base, node.base / "events/legacy", *_EXPORT_DIRECTORIES):
         with suppress(OSError):
             if (mount := mounts.mount_of(str(directory))) and mount.is_disk:
                 found += sorted(os.lstat(each).st_ctime_ns for each in directory.iterdir())

@@ -8,6 +8,7 @@ import json
 import pytest
 
 from ctdbpy.lab import wait_until
+from ctdbpy.lab.bed import Bed
 from tests.cluster.old_bed import OldBed
 from tests.releases import PROMISED, ROOT
 
@@ -56,3 +57,23 @@ def test_risks_and_mutes_reach_nodes_of_both_releases(release):
 
         bed.change_release("n1", bed.old)
         check_that_risks_follow(bed)
+
+
+def test_an_export_with_another_id_on_one_node_is_a_risk():
+    block = """EXPORT {{ Export_Id = {}; Path = /cluster/data; Pseudo = /data; FSAL {{ Name = VFS; }} }}\n"""
+
+    def differences():
+        for host in bed.nodes:
+            bed.ctl("risk check", host)
+        risks = json.loads(bed.ctl("--json risk list"))["risks"]
+        return [each["text"] for each in risks if each["code"] == "nfs_export_ids_differ"]
+
+    with Bed(2, ["nfs"]) as bed:
+        bed.lab.shell("n0", "mkdir /cluster/data")
+        for host, number in zip(bed.nodes, (7, 8), strict=True):
+            with bed.lab.path(host, "/etc/ganesha/ganesha.conf").open("a") as file:
+                file.write(block.format(number))
+        (text,) = differences()
+        assert "'/data'" in text and "Export_Id 7" in text and "Export_Id 8" in text
+        bed.lab.shell("n1", "sed -i 's/Export_Id = 8/Export_Id = 7/' /etc/ganesha/ganesha.conf")
+        wait_until("the risk has ended", lambda: not differences(), timeout_s=60)

@@ -7,6 +7,7 @@ import fcntl
 import os
 import socket
 from collections.abc import Iterator
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
@@ -30,6 +31,7 @@ from ctdbpy.config.parsing.files import read_secret, read_text
 from ctdbpy.config.parsing.values import QuorumSetting
 from ctdbpy.config.paths import Paths
 from ctdbpy.config.schema.fence_devices import FenceDevice
+from ctdbpy.config.schema.settings import is_written_by_agent
 from ctdbpy.config.schema.storage import DLM, failover_delay_note, mounts_of
 from ctdbpy.config.validation.plausibility import configuration_errors, static_address_conflicts
 from ctdbpy.config.validation.secrets import world_readable_warning
@@ -54,6 +56,8 @@ from ctdbpy.wire.releases import OLDEST_PEER, is_too_old
 from ctdbpy.wire.script_reports import CONDITIONS_VARIABLE, TROUBLE_PREFIX, parse_output
 
 _SCRIPT_TIMEOUT_S: Final = 20.0
+#: A restore writes all files of a host within this time, in any order.
+_WRITTEN_TOGETHER_S: Final = 60.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -406,6 +410,18 @@ def _check_services(files: ConfigFiles) -> Iterator[Finding]:
             return  # The file cannot be read at all. That has been reported already.
     for each in check_service_files(paths, cluster, configuration):
         yield invalid(each.text) if each.is_error else doubtful(each.text)
+
+
+@check(ConfigFiles, Scope.CONFIG_IN_USE)
+def _edits_of_unused_files(files: ConfigFiles) -> Iterator[Finding]:
+    paths = files.paths
+    # Pacemaker's resource agent writes one of these files at each start, and needs the others.
+    if files.configuration is None or files.configuration.cluster is None or is_written_by_agent(paths.conf):
+        return
+    for path in (paths.conf, Path(paths.nodes), paths.public_addresses, paths.home_nodes, paths.tunables):
+        with suppress(OSError):
+            if path.stat().st_mtime > paths.cluster.stat().st_mtime + _WRITTEN_TOGETHER_S:
+                yield finding(codes.UNUSED_FILE_EDITED(path=str(path), cluster_file=str(paths.cluster)))
 
 
 @check(ConfigFiles, Scope.CONFIG)

@@ -20,6 +20,7 @@ from ctdbpy.servers.facts.published import (
     LOCAL,
     NO_ACCOUNT,
     Claim,
+    ExportFacts,
     MountFacts,
     MountSource,
     SambaFacts,
@@ -170,3 +171,16 @@ def _is_elsewhere(here: MountSource, there: MountSource) -> bool:
     if here.client in _GATEWAYS or there.client in _GATEWAYS:
         return False
     return any(ours and theirs and ours != theirs for ours, theirs in zip(here, there, strict=True))
+
+
+# -- exports -----------------------------------------------------------------------------------
+
+
+def export_id_differences(own: ExportFacts, nodes: Sequence[ExportFacts]) -> list[Condition]:
+    """One condition for each export whose ids differ from those on the first of `nodes` that has it."""
+    found = []
+    for path, here in sorted(own.ids.items()):
+        reference = next((each for each in nodes if path in each.ids), own)
+        if (there := reference.ids[path]) != here:
+            found.append(codes.NFS_EXPORT_IDS_DIFFER(path=path, here=here, peer=reference.pnn, there=there))
+    return found

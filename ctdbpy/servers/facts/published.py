@@ -64,3 +64,10 @@ class MountFacts(NodeFacts):
     """By mount point, the file systems on which a node has shares, exports or LUNs."""
 
     mounts: dict[str, MountSource]
+
+
+@dataclass(frozen=True, slots=True)
+class ExportFacts(NodeFacts):
+    """By export that was made by hand, the settings that go into its file handles, as words."""
+
+    ids: dict[str, str]

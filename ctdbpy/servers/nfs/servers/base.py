@@ -412,6 +412,10 @@ class NfsServer(ABC):
         """The exports in all its files but that of `write_exports`."""
 
     @abstractmethod
+    def ids_by_hand(self) -> dict[str, str]:
+        """For each of those, by the path that clients mount, the settings that go into its file handles."""
+
+    @abstractmethod
     def all_exports(self) -> list[ConfiguredExport]:
         """The managed exports, and those by hand."""
 

@@ -473,6 +473,9 @@ class Ganesha(NfsServer):
     def exports_by_hand(self) -> list[ConfiguredExport]:
         return self.configuration_by_hand().describe_exports()
 
+    def ids_by_hand(self) -> dict[str, str]:
+        return self.configuration_by_hand().describe_ids()
+
     def read_by_hand(self, export: ConfiguredExport, path: str) -> Export:
         number = export["export_id"]
         if number is None:

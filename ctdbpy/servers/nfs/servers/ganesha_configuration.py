@@ -92,6 +92,17 @@ class GaneshaConfiguration:
                 found.append(described)
         return found
 
+    def describe_ids(self) -> dict[str, str]:
+        """See `NfsServer.ids_by_hand`. Exports of several file systems can all have the `Path` /."""
+        found = {}
+        for export in self._exports:
+            words = f"Export_Id {export_id(export)}"
+            if file_system_id := export.find("filesystem_id"):
+                words += f" and Filesystem_Id {file_system_id}"
+            for path in [*export.find_all("pseudo"), *export.find_all("path")][:1]:
+                found[os.path.normpath(path)] = words
+        return found
+
     def ids_with_host_names(self) -> set[int]:
         """The exports with a client that the server resolves when it loads them, admitted or not."""
         found: set[int] = set()

@@ -269,6 +269,13 @@ class KernelServer(NfsServer):
     def exports_by_hand(self) -> list[ConfiguredExport]:
         return _parse(self._text_by_hand())
 
+    def ids_by_hand(self) -> dict[str, str]:
+        found: dict[str, str] = {}
+        for line in exports_file.lines(self._text_by_hand()):
+            fsid = re.search(r"\bfsid=[\w:-]+", " ".join(line.words))
+            found.setdefault(line.path, fsid[0].replace("=root", "=0") if fsid else "no fsid")
+        return found
+
     def rules_by_hand(self, path: str) -> list[Rule]:
         """Those of a directory, in the order of the files. Raises InvalidArgument."""
         lines = [each for each in exports_file.lines(self._text_by_hand()) if each.path == path]

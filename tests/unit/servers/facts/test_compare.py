@@ -17,6 +17,7 @@ from ctdbpy.servers.facts.published import (
     LOCAL,
     NO_ACCOUNT,
     Claim,
+    ExportFacts,
     MountFacts,
     MountSource,
     SambaFacts,
@@ -91,6 +92,19 @@ def test_a_directory_has_one_location(mounts, is_same):
     own = MountFacts(1, {at: MountSource(*each) for at, each in mounts.items()})
     found = compare.location_differences(["/fs/a/b", "/fs/a/c"], own, [first])
     assert [each.fact("there") for each in found] == ([] if is_same else ["ceph nas /a/b"])
+
+
+def test_an_export_has_the_ids_of_the_first_node_that_has_it():
+    first = ExportFacts(2, {"/a": "fsid=1"})
+    second = ExportFacts(0, {"/a": "fsid=1", "/b": "fsid=2"})
+    third = ExportFacts(1, {"/a": "no fsid", "/b": "fsid=3", "/c": "fsid=4"})
+    nodes = [first, second, third]
+    assert not compare.export_id_differences(first, nodes) + compare.export_id_differences(second, nodes)
+    found = compare.export_id_differences(third, nodes)
+    assert [each.text for each in found] == [
+        "the export '/a' has no fsid here, but fsid=1 on node 2",
+        "the export '/b' has fsid=3 here, but fsid=2 on node 0",
+    ]
 
 
 @pytest.mark.parametrize("algorithm", ["fsid", "fsname"])
