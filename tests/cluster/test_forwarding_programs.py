@@ -20,9 +20,9 @@ pytestmark = [pytest.mark.long, pytest.mark.timeout(2400)]
 
 MOVES = 30
 COPY = """
-mkdir -p tree; for number in $(seq 20); do head -c 20000 /dev/urandom >tree/$number; done
+mkdir -p source; for number in $(seq 20); do head -c 20000 /dev/urandom >source/$number; done
 until [ -e end ]; do
-    cp -rT tree /mnt/smb/copy && diff -r tree /mnt/smb/copy && rm -r /mnt/smb/copy &&
+    cp -rT source /mnt/smb/copy && diff -r source /mnt/smb/copy && rm -r /mnt/smb/copy &&
         echo copied || echo failed
 done
 echo ended
