@@ -70,6 +70,8 @@ def test_a_role_sets_a_cluster_up_runs_again_and_stops_it(flavour):
             printf '[docs]\\npath = /clusterfs/docs\\nguest ok = yes\\n' >>smb.conf
             """
         )
+        if flavour == "debian":
+            lab.on_nodes("mkdir -p /run/ctdb")  # Debian's unit of 4.25 does not make the socket's directory.
         # The inventory gets a further address before the second run.
         for addresses in (booted.ADDRESSES, (*booted.ADDRESSES, SPARE)):
             write_files(lab, addresses)

@@ -59,6 +59,7 @@ class TwoFaults:
         before = dict(self._hosts)
         if standing is StandingFault.HUNG_SHARE:
             place = storage.add_archive(self._scene)
+            self._exclude_from_file_ids(place)
             find = f"--full '^(bindfs|ceph-fuse) .*{place}'"
             self._scene.undo_by(f"pkill -CONT {find} || true", self._scene.nodes)
             self._scene.run_everywhere(f"pkill -STOP {find}; ! timeout -s KILL 1 ls {place}")
@@ -68,6 +69,15 @@ class TwoFaults:
         self._scene.wait(SUSPECTED_S)
         moved = tuple(address for address, hosts in self._hosts.items() if hosts not in ((), before[address]))
         return Failover(time.monotonic(), fault, standing, moved, usual_s, self.time_failover(fault))
+
+    def _exclude_from_file_ids(self, mount_point: str) -> None:
+        """Take the step of docs/troubleshooting/known-issues.md for a mount that may hang.
+
+        Without it, Samba's module `fileid` blocks each new client at all addresses, whatever the daemon does.
+        """
+        share_set, option = f"ctdbctl share set {self._scene.bed.share}", "fileid:mntdir deny"
+        self._scene.run(f"{share_set} --option '{option}={mount_point}'")
+        self._scene.undo_by(f"{share_set} --remove-option '{option}'")
 
     def _cause(self, fault: NodeFault) -> AbstractContextManager[None]:
         host = self._scene.node
