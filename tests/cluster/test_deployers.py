@@ -54,20 +54,20 @@ def enable_scripts(lab):
 def wait_serving(lab, addresses):
     lab.nodes[0].wait_for("ctdb nodestatus all")
     for address in addresses:
-        lab.client.wait_for(f"smbclient //{address}/docs -N -c 'get kept -' | grep content")
+        lab.client.wait_for(f"smbclient //{address}/team -N -c 'get kept -' | grep content")
 
 
 @pytest.mark.parametrize("flavour", ["ctdbpy", "debian"])
 def test_a_role_sets_a_cluster_up_runs_again_and_stops_it(flavour):
     with booted.BootedLab(booted.image("4.25", flavour), ssh=False) as lab:
         first = lab.nodes[0]
-        first.shell("mkdir /clusterfs/ctdb /clusterfs/docs; echo content >/clusterfs/docs/kept")
+        first.shell("mkdir /clusterfs/ctdb /clusterfs/team; echo content >/clusterfs/team/kept")
         lab.on_nodes(
             """
             systemctl disable --now smbd nmbd winbind
             cd /etc/samba
             printf '[global]\\nclustering=yes\\nnetbios name = NAS\\nmap to guest = bad user\\n' >smb.conf
-            printf '[docs]\\npath = /clusterfs/docs\\nguest ok = yes\\n' >>smb.conf
+            printf '[team]\\npath = /clusterfs/team\\nguest ok = yes\\n' >>smb.conf
             """
         )
         if flavour == "debian":

@@ -11,7 +11,7 @@ import pytest
 from ctdbpy.conditions import codes
 from ctdbpy.diagnosis.checks.findings import finding
 from ctdbpy.errors import ClientError
-from ctdbpy.maintenance import drain, records
+from ctdbpy.maintenance import drain, impact, records
 from ctdbpy.maintenance.own_record import replaces
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.controls import Control
@@ -23,6 +23,7 @@ def begin(monkeypatch):
     """Stands for the writing of the record. Node 1 is banned, so a drain has no other work."""
     monkeypatch.setattr(drain.Cluster, "nodes", lambda _self: [SimpleNamespace(pnn=1, flags=NodeFlag.BANNED)])
     monkeypatch.setattr(records, "begin", Mock())
+    monkeypatch.setattr(impact, "profiles_of", lambda _connection: {})
     return records.begin
 
 
