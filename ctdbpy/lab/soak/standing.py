@@ -13,6 +13,7 @@ from ctdbpy.lab.everyday import storage
 from ctdbpy.lab.everyday.scene import SUSPECTED_S, Scene
 from ctdbpy.lab.soak.hardware import Hardware
 from ctdbpy.lab.soak.history import Failover
+from ctdbpy.lab.soak.nas import SHARE
 from ctdbpy.lab.soak.plan import NodeFault, StandingFault
 
 #: A Windows client has given up by then.
@@ -75,9 +76,8 @@ class TwoFaults:
 
         Without it, Samba's module `fileid` blocks each new client at all addresses, whatever the daemon does.
         """
-        share_set, option = f"ctdbctl share set {self._scene.bed.share}", "fileid:mntdir deny"
-        self._scene.run(f"{share_set} --option '{option}={mount_point}'")
-        self._scene.undo_by(f"{share_set} --remove-option '{option}'")
+        self._scene.run(f"net conf setparm {SHARE} 'fileid:mntdir deny' {mount_point}")
+        self._scene.undo_by(f"net conf delparm {SHARE} 'fileid:mntdir deny'")
 
     def _cause(self, fault: NodeFault) -> AbstractContextManager[None]:
         host = self._scene.node
