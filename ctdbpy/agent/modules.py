@@ -37,7 +37,8 @@ def load() -> None:
         if not job.is_rare:
             job.function()
     for action in subjects.declared(Action):
-        action.function()
+        if not action.is_rare:
+            action.function()
     for preload in (_ALSO_LOADED, *subjects.declared(Preload)):
         for name in preload.modules:
             importlib.import_module(name)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Backs up a running cluster: fetches each node's files by ssh, and copies the databases."""
+"""Backs up a running cluster: fetches each node's files, and copies the databases."""
 
 from __future__ import annotations
 
@@ -10,13 +10,13 @@ from contextlib import ExitStack
 from dataclasses import replace
 from pathlib import Path
 
-from ctdbpy.backup import creation
-from ctdbpy.backup.collection import collect_files
+from ctdbpy.backup import creation, link_transfer
 from ctdbpy.backup.creation import NodePart, read_part
 from ctdbpy.backup.manifest import DamagedBackup, Manifest, NodeEntry
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.targets import nodes_of, require_active
 from ctdbpy.config.configuration import load
+from ctdbpy.config.key_file import read_keys
 from ctdbpy.config.paths import Paths
 from ctdbpy.config.schema.nodes import ConfiguredNode
 from ctdbpy.errors import ClientError, ConfigError
@@ -60,7 +60,7 @@ def create(
     require_active(connection, "back the cluster up")
     nodes = _nodes(connection)
     progress(f"{len(nodes)} nodes have sent their files")
-    parts, missing = _fetch_parts(nodes, secrets=bool(key))
+    parts, missing = _fetch_parts(connection, nodes, secrets=bool(key))
     missing += check_parts(parts)
     with ExitStack() as stack:
         try:
@@ -80,23 +80,6 @@ def create(
     return path, manifest, old
 
 
-def collect_local_part(paths: Paths, number: int, *, secrets: bool) -> NodePart:
-    """Collect this host's files, as those of the node with this number."""
-    nodes = str(paths.cluster)
-    try:
-        configuration = load(paths)
-    except ConfigError:
-        persistent = paths.persistent  # The error is reported when the files are collected.
-    else:
-        persistent = configuration.paths.persistent
-        if configuration.cluster is None:
-            nodes = configuration.paths.nodes
-    source = nodes if nodes.startswith("!") else os.path.realpath(nodes)
-    files, missing = collect_files(paths, secrets=secrets)
-    node = NodeEntry(number, "", "", str(persistent), source)
-    return NodePart(node, files, missing)
-
-
 def _nodes(connection: Connection) -> list[ConfiguredNode]:
     """The nodes of the cluster, with the names that its configuration gives them."""
     try:
@@ -109,7 +92,9 @@ def _nodes(connection: Connection) -> list[ConfiguredNode]:
     ]
 
 
-def _fetch_parts(nodes: list[ConfiguredNode], *, secrets: bool) -> tuple[list[NodePart], list[str]]:
+def _fetch_parts(
+    connection: Connection, nodes: list[ConfiguredNode], *, secrets: bool
+) -> tuple[list[NodePart], list[str]]:
     """Fetch the files of all nodes at the same time.
 
     Returns a part for each node, and texts about what is missing. A node that sends nothing has a part
@@ -117,16 +102,8 @@ def _fetch_parts(nodes: list[ConfiguredNode], *, secrets: bool) -> tuple[list[No
     """
 
     def fetch(node: ConfiguredNode) -> NodePart | ClientError:
-        args = ["backup", "node-files", str(node.pnn), *(["--secrets"] if secrets else [])]
         try:
-            with memory_file() as answer:
-                host = Host.at(node.address)
-                answer.write(host.run(host.ctdbctl(*args)))
-                answer.flush()
-                answer.seek(0)
-                part = read_part(answer)
-        except DamagedBackup as error:
-            return ClientError(f"cannot read what it sends: {error}; does a login there print something?")
+            part = _fetch_part(connection.path, node, secrets=secrets)
         except ClientError as error:
             return error
         return replace(part, node=replace(part.node, address=node.address, name=node.name))
@@ -141,3 +118,34 @@ def _fetch_parts(nodes: list[ConfiguredNode], *, secrets: bool) -> tuple[list[No
         else:
             parts.append(answer)
     return parts, missing
+
+
+def _fetch_part(socket: str, node: ConfiguredNode, *, secrets: bool) -> NodePart:
+    """Ask the node's daemon. If there is none, or one of release 0.5 or 0.4, log in. Raises ClientError."""
+    try:
+        keys = read_keys(Paths.from_environment(os.environ).cluster_key)
+        with Connection(socket) as connection:
+            return link_transfer.fetch(connection, node.pnn, keys, secrets=secrets)
+    except (ClientError, ConfigError) as error:
+        link_error = error
+    try:
+        return _fetch_by_login(node, secrets=secrets)
+    except ClientError as error:
+        raise ClientError(f"from its daemon: {link_error}; from its host: {error}") from None
+
+
+def _fetch_by_login(node: ConfiguredNode, *, secrets: bool) -> NodePart:
+    args = ["backup", "node-files", str(node.pnn)]
+    if secrets:
+        args.append("--secrets")
+    host = Host.at(node.address)
+    with memory_file() as answer:
+        answer.write(host.run(host.ctdbctl(*args)))
+        answer.flush()
+        answer.seek(0)
+        try:
+            return read_part(answer)
+        except DamagedBackup as error:
+            raise ClientError(
+                f"cannot read what it sends: {error}; does a login there print something?"
+            ) from None

@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import os
 import tempfile
 import time
 from collections import Counter
@@ -15,13 +16,15 @@ from typing import IO, Final
 import ctdbpy
 from ctdbpy.backup.archive import COMPRESS_FAST, ArchiveReader, ArchiveWriter
 from ctdbpy.backup.backup_series import BackupSeries, create_backup_file
-from ctdbpy.backup.collection import HostFile
+from ctdbpy.backup.collection import HostFile, collect_files
 from ctdbpy.backup.encryption import encrypt
 from ctdbpy.backup.manifest import ArchiveMember, DatabaseEntry, FileEntry, Manifest, NodeEntry
 from ctdbpy.client import databases
 from ctdbpy.client.backups import write_backup_to
 from ctdbpy.client.connection import Connection, NoDaemon
-from ctdbpy.errors import CtdbpyError
+from ctdbpy.config.configuration import load
+from ctdbpy.config.paths import Paths
+from ctdbpy.errors import ConfigError, CtdbpyError
 from ctdbpy.store.databases import persistent_files
 from ctdbpy.system.ssh import memory_file
 from ctdbpy.wire.constants import DbFlag
@@ -58,6 +61,23 @@ class DatabasePart:
 
 
 # -- the part of one node ---------------------------------------------------------------------------
+
+
+def collect_local_part(paths: Paths, number: int, *, secrets: bool) -> NodePart:
+    """Collect this host's files, as those of the node with this number."""
+    nodes = str(paths.cluster)
+    try:
+        configuration = load(paths)
+    except ConfigError:
+        persistent = paths.persistent  # The error is reported when the files are collected.
+    else:
+        persistent = configuration.paths.persistent
+        if configuration.cluster is None:
+            nodes = configuration.paths.nodes
+    source = nodes if nodes.startswith("!") else os.path.realpath(nodes)
+    files, missing = collect_files(paths, secrets=secrets)
+    node = NodeEntry(number, "", "", str(persistent), source)
+    return NodePart(node, files, missing)
 
 
 def write_part(file: IO[bytes], part: NodePart, stored: Iterable[DatabasePart] = ()) -> None:

@@ -5,13 +5,13 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from ctdbpy.runtime.declarations import Job, Service, lazy_import
+from ctdbpy.runtime.declarations import Action, Job, Service, lazy_import
 
 if TYPE_CHECKING:
-    from ctdbpy.backup import database_backup, nightly, nightly_backup
+    from ctdbpy.backup import database_backup, link_transfer, nightly, nightly_backup
 else:
-    database_backup, nightly, nightly_backup = lazy_import(
-        "ctdbpy.backup", "database_backup", "nightly", "nightly_backup"
+    database_backup, link_transfer, nightly, nightly_backup = lazy_import(
+        "ctdbpy.backup", "database_backup", "link_transfer", "nightly", "nightly_backup"
     )
 
 #: A nightly backup that takes longer is killed.
@@ -28,6 +28,9 @@ NIGHTLY_BACKUP_SERVICE: Final = Service(
     order=40,
     is_needed=lambda node, _event: bool(node.option("CTDB_BACKUP_DIR")),
 )
+
+#: Its request proves that the caller has the cluster key, and its answer is encrypted.
+SEND_FILES: Final = Action("backup.files", lambda: link_transfer.send, needs_trust=False, is_rare=True)
 
 #: Most runs find that no backup is due.
 BACK_UP_DATABASES: Final = Job(

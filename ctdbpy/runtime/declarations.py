@@ -101,12 +101,14 @@ class Action(Generic[P, R]):
     function: raises CtdbpyError, or returns a value that JSON can carry.
     script: the event script whose options the function's node has.
     needs_trust: the action is refused over a link without TLS, which proves only the sender's address.
+    is_rare: the agent does not load its code in advance.
     """
 
     name: str
     function: Callable[[], Callable[Concatenate[Node, P], R]]
     script: str = "00.ctdb"
     needs_trust: bool = True
+    is_rare: bool = False
 
 
 @dataclass(frozen=True, slots=True)

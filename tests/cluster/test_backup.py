@@ -62,7 +62,10 @@ def test_a_lost_cluster_is_restored_on_other_hosts(bed: Bed) -> None:
     lab.path("n0", BACKUPS).mkdir()
     make_key, create, verify, restore = steps(lab)
     run(lab, "n0", *make_key)
-    run(lab, "n0", *create)
+    # A running node sends its files without ssh, and a host without a daemon with it.
+    assert "of 3 nodes, with secrets" in run(lab, "n0", "env", "ONNODE_SSH=false", *create)
+    bed.stop_daemon("n2")
+    assert "of 3 nodes" in bed.ctl("backup create /etc/other.tar.gz")
     [whole] = lab.path("n0", BACKUPS).iterdir()
     lab.path("n3", COPY).write_bytes(whole.read_bytes())
     lab.path("n3", KEY).write_bytes(lab.path("n0", KEY).read_bytes())

@@ -35,6 +35,7 @@ def test_one_node_makes_each_backup_old_ones_go_and_the_status_shows_failures():
 
         bed.ctl("config unset CTDB_BACKUP_DIR --yes")
         prepare(bed)
+        bed.on_all_nodes(lambda host: lab.shell(host, ": >/etc/ssh/lab_allowed"))
         bed.ctl(f"config set CTDB_BACKUP_DIR {DIRECTORY} --yes")
         wait_until("there is a backup", lambda: backups(bed), timeout_s=180, pause_s=1)
         wait_for_warning(bed, None)

@@ -59,9 +59,9 @@ def _read_key(_context: click.Context, _param: click.Parameter, value: str | Non
 def create(session: Session, target: Path, keep: int | None, if_leader: bool, key: bytes) -> int:
     """Back up databases, configuration, event scripts and smb.conf of all nodes into one file.
 
-    In a DIRECTORY the file is named after the time. Files of other nodes are fetched by ssh. If a node or a
-    database cannot be read, the backup is made without it. The exit code is 3 then, and the file's name in a
-    DIRECTORY ends with .partial.tar.gz.
+    In a DIRECTORY the file is named after the time. Other nodes send their files over the cluster's links;
+    a host without a daemon is asked by ssh. If a node or a database cannot be read, the backup is made
+    without it. The exit code is 3 then, and the file's name in a DIRECTORY ends with .partial.tar.gz.
     """
     cluster_backup.check_target(target, keep)
     with session.cluster() as cluster:

@@ -1,8 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""`ctdbctl backup node-files` and `node-install`: what `create` and `restore` run on each host.
-
-They run over ssh. That is the only channel that carries files with secrets between hosts.
-"""
+"""`ctdbctl backup node-files` and `node-install`: what `create` and `restore` run on a host by ssh."""
 
 from __future__ import annotations
 
@@ -13,8 +10,7 @@ from dataclasses import asdict
 
 import click
 
-from ctdbpy.backup.cluster_backup import collect_local_part
-from ctdbpy.backup.creation import write_part
+from ctdbpy.backup.creation import collect_local_part, write_part
 from ctdbpy.backup.installation import find_restore_obstacle, install
 from ctdbpy.cli.ctdbctl.backup.group import backup
 from ctdbpy.config.paths import Paths
