@@ -8,27 +8,34 @@ from collections.abc import Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
-from ctdbpy.backup import counters, nightly, remapping, restore_audit
+from ctdbpy.backup import counters, nightly, noted_counters, remapping, restore_audit
 from ctdbpy.backup.creation import SAMBA_SECRET_DATABASES, DatabasePart, NodePart, write_part
 from ctdbpy.backup.extraction import UnpackedBackup, unpack_cluster
 from ctdbpy.backup.installation import scratch_directory
-from ctdbpy.backup.manifest import DatabaseEntry
 from ctdbpy.client import backups, databases
 from ctdbpy.client.authors import Author
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.config.parsing.addresses import is_local_address
 from ctdbpy.config.paths import Paths
-from ctdbpy.errors import CheckError, ClientError
+from ctdbpy.errors import CheckError, ClientError, CtdbpyError
 from ctdbpy.nas import store
 from ctdbpy.nas.audit import trail
+from ctdbpy.nas.document import Document
+from ctdbpy.nas.entries import Target
+from ctdbpy.nas.hosts import lun_files
 from ctdbpy.runtime import script_database
 from ctdbpy.servers.storage import share_database
 from ctdbpy.store.tdb import Tdb
 from ctdbpy.system.ssh import CHANGE_TIMEOUT_S, Host
 from ctdbpy.wire.constants import DbFlag
 from ctdbpy.wire.records import RecordHeader, db_id_of
+
+ACCESS_IS_BACK: Final = (
+    "access that was taken away since the backup is back: repeat each change of a password, and each command "
+    "that has disabled or removed a user, a grant, an NFS client, an initiator or a login of the API"
+)
 
 
 @contextmanager
@@ -67,12 +74,13 @@ def _remap_desired_state(file: Path, new: Mapping[str, str]) -> None:
 
 
 def bring_up_to_date(unpacked: UnpackedBackup) -> None:
-    """Change what would be wrong in the databases by now. Each run gives the same. Raises CtdbpyError."""
+    """Change what would be wrong in the databases by now. Each host gets the same. Raises CtdbpyError."""
+    reached = noted_counters.read(_desired_state(unpacked).needs().directories)
     for entry, file in unpacked.databases:
-        _bring_up_to_date(entry.name, file)
+        _bring_up_to_date(entry.name, file, reached)
 
 
-def _bring_up_to_date(database: str, file: Path) -> None:
+def _bring_up_to_date(database: str, file: Path, reached: counters.Counters) -> None:
     if database not in (*counters.DATABASES, script_database.DATABASE):
         return
     values = _BackupValues(file)
@@ -81,8 +89,33 @@ def _bring_up_to_date(database: str, file: Path) -> None:
         if database == script_database.DATABASE:
             nightly.end_attempts(values)
         else:
-            counters.advance(database, values)
+            counters.advance(database, values, reached)
         values.save()
+
+
+def _desired_state(unpacked: UnpackedBackup) -> Document:
+    """Empty if the backup has none, or a damaged one."""
+    for entry, file in unpacked.databases:
+        if entry.name == share_database.DATABASE:
+            with suppress(CheckError):
+                return store.decode(_BackupValues(file).fetch)
+    return Document()
+
+
+def replaced_disks(unpacked: UnpackedBackup) -> list[str]:
+    """A warning for each LUN whose file was created anew after the backup, as another disk."""
+    warnings = []
+    for target in _desired_state(unpacked).values(Target):
+        for lun in target.luns:
+            with suppress(CtdbpyError, OSError):
+                found = lun_files.inspect(lun.file)
+                if found and found.identifier not in ("", target.identifier_of(lun)):
+                    warnings.append(
+                        f"{lun.file!r} was created as another disk than LUN {lun.number} of {target}: unless "
+                        f"you have chosen that, set its 'identifier' to {found.identifier} with 'ctdbctl "
+                        "apply' before initiators log in"
+                    )
+    return warnings
 
 
 def record_restore(unpacked: UnpackedBackup, pnn: int, author: Author) -> None:
@@ -196,7 +229,7 @@ def remaining_steps(
     unpacked: UnpackedBackup, mapping: remapping.Remapping, parts: Sequence[NodePart], *, has_key: bool
 ) -> Iterator[str]:
     """The steps that are left to the administrator."""
-    yield "access that was taken away since the backup is back: repeat each 'user disable' and 'share revoke'"
+    yield ACCESS_IS_BACK
     yield from (f"the backup lacks {each}" for each in unpacked.manifest.missing)
     for number in mapping.added:
         yield f"node {number} is new, and has the files of the first node: check them"
@@ -230,13 +263,27 @@ def remaining_steps(
         )
 
 
-def restore_database(cluster: Cluster, entry: DatabaseEntry, path: Path) -> None:
-    """Replace a database's records on all nodes by those of its unpacked file. Raises ClientError."""
-    _bring_up_to_date(entry.name, path)
+def restore_database(cluster: Cluster, unpacked: UnpackedBackup, name: str) -> list[str]:
+    """Replace a database's records on all nodes by those of the backup. Returns warnings.
+
+    Raises ClientError.
+    """
+    connection = cluster.connection
+    entry, path = next(each for each in unpacked.databases if each[0].name == name)
+    directories = _desired_state(unpacked).needs().directories
+    with_counters = counters.DATABASES & {name}
+    reached = noted_counters.read(directories)
+    with suppress(ClientError):  # A damaged database is a reason to restore it.
+        reached = counters.highest(reached, noted_counters.in_use(connection, with_counters))
+    _bring_up_to_date(name, path, reached)
+
     stored = backups.read_backup(str(path))
     backups.check_backup(stored)
-    database = databases.attach(cluster.connection, entry.name, DbFlag(entry.flags))
-    with restore_audit.recorded(cluster.connection, entry.name):
+    database = databases.attach(connection, name, DbFlag(entry.flags))
+    with restore_audit.recorded(connection, name):
         databases.replace_records(
             cluster, database, backups.read_buffers(stored), count=stored.records, renumber=True
         )
+    if not with_counters:
+        return []
+    return noted_counters.note(directories, noted_counters.in_use(connection, with_counters))

@@ -2,12 +2,13 @@
 """Moves the counters in a restored database ahead, so that no id is given out twice.
 
 A backup lacks the ids that were assigned after it was made. But the cluster file system may have survived,
-with files and ACLs that name them, and clients may still have file handles.
+with files and ACLs that name them, and clients may still have file handles. The identities of LUNs need no
+counter, because they are random.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Final
 
@@ -18,61 +19,108 @@ from ctdbpy.nas.kinds.account.model import NextId
 from ctdbpy.servers.nfs import export_table
 from ctdbpy.servers.storage import share_database
 
+#: The next value of each counter, by a name that all releases keep.
+Counters = Mapping[str, int]
+
 ACCOUNTS_MARGIN: Final = 10_000
 #: Export ids have 16 bits, and a range of id mappings often has only a few thousand ids.
 SMALL_MARGIN: Final = 1000
 #: Each range of `autorid` has a million ids, and a domain needs one for each million of its accounts.
 RANGES_MARGIN: Final = 4
 _COUNTER_BYTES: Final = 4
+_COUNTER_MAX: Final = 2**31 - 1
+_ACCOUNTS: Final = "accounts"
+_EXPORTS: Final = "exports"
 
 
 @dataclass(frozen=True, slots=True)
 class _SambaCounter:
     """A little-endian number. first: what Samba takes if there is no such record; None if it stores one."""
 
-    key: bytes
+    database: str
+    text: str
     margin: int
     first: int | None = None
 
+    @property
+    def name(self) -> str:
+        return f"{self.database} {self.text}"
 
-_ID_MAPPINGS: Final = (
-    _SambaCounter(b"USER HWM\0", SMALL_MARGIN),
-    _SambaCounter(b"GROUP HWM\0", SMALL_MARGIN),
+    @property
+    def key(self) -> bytes:
+        return f"{self.text}\0".encode()
+
+
+#: Source: Samba's pdb_tdb.c, idmap_tdb.c, idmap_tdb2.c and idmap_autorid_tdb.h.
+_SAMBA_COUNTERS: Final = (
+    _SambaCounter("passdb.tdb", "NEXT_RID", ACCOUNTS_MARGIN, first=1000),
+    _SambaCounter("winbindd_idmap.tdb", "USER HWM", SMALL_MARGIN),
+    _SambaCounter("winbindd_idmap.tdb", "GROUP HWM", SMALL_MARGIN),
+    _SambaCounter("idmap2.tdb", "USER HWM", SMALL_MARGIN),
+    _SambaCounter("idmap2.tdb", "GROUP HWM", SMALL_MARGIN),
+    _SambaCounter("autorid.tdb", "NEXT RANGE", RANGES_MARGIN),
+    _SambaCounter("autorid.tdb", "NEXT ALLOC UID", SMALL_MARGIN),
+    _SambaCounter("autorid.tdb", "NEXT ALLOC GID", SMALL_MARGIN),
 )
-#: Source: Samba's pdb_tdb.c, idmap_tdb2.c and idmap_autorid_tdb.c.
-_SAMBA_COUNTERS: Final[Mapping[str, tuple[_SambaCounter, ...]]] = {
-    "passdb.tdb": (_SambaCounter(b"NEXT_RID\0", ACCOUNTS_MARGIN, first=1000),),
-    "idmap2.tdb": _ID_MAPPINGS,
-    "winbindd_idmap.tdb": _ID_MAPPINGS,
-    "autorid.tdb": (
-        _SambaCounter(b"NEXT RANGE\0", RANGES_MARGIN),
-        _SambaCounter(b"NEXT ALLOC UID\0", SMALL_MARGIN),
-        _SambaCounter(b"NEXT ALLOC GID\0", SMALL_MARGIN),
-    ),
+_MARGINS: Final = {
+    _ACCOUNTS: ACCOUNTS_MARGIN,
+    _EXPORTS: SMALL_MARGIN,
+    **{each.name: each.margin for each in _SAMBA_COUNTERS},
 }
-DATABASES: Final = frozenset({share_database.DATABASE, *_SAMBA_COUNTERS})
+DATABASES: Final = frozenset({share_database.DATABASE, *(each.database for each in _SAMBA_COUNTERS)})
 
 
-def advance(database: str, values: Values) -> None:
-    """Add its margin to each counter of one of the `DATABASES`. Raises CheckError."""
+def read(database: str, fetch: Callable[[bytes], bytes]) -> dict[str, int]:
+    """The counters of one of the `DATABASES`. Raises CheckError."""
     if database == share_database.DATABASE:
-        _advance_desired_state(values)
-        return
-    for counter in _SAMBA_COUNTERS[database]:
-        stored = values.fetch(counter.key)
+        document = store.decode(fetch)
+        return {_ACCOUNTS: (document.find(NextId()) or NextId()).id, _EXPORTS: document.free_export_ids.start}
+    found = {}
+    for counter in _counters_in(database):
+        stored = fetch(counter.key)
         number = int.from_bytes(stored, "little") if stored else counter.first
         if number is not None:
-            values.store(counter.key, (number + counter.margin).to_bytes(_COUNTER_BYTES, "little"))
+            found[counter.name] = number
+    return found
 
 
-def _advance_desired_state(values: Values) -> None:
+def advance(database: str, values: Values, reached: Counters) -> None:
+    """Move each counter of one of the `DATABASES` ahead by its margin. Raises CheckError.
+
+    reached: what the counters are known to have reached since the backup. The margin is added to that.
+    """
+    new = {}
+    for name, number in highest(read(database, values.fetch), reached).items():
+        if name in _MARGINS:
+            new[name] = min(number + _MARGINS[name], _COUNTER_MAX)
+    if database == share_database.DATABASE:
+        _store_in_desired_state(values, new)
+    for counter in _counters_in(database):
+        if counter.name in new:
+            values.store(counter.key, new[counter.name].to_bytes(_COUNTER_BYTES, "little"))
+
+
+def highest(*all_counters: Counters) -> dict[str, int]:
+    """The highest value of each counter."""
+    found: dict[str, int] = {}
+    for counters in all_counters:
+        for name, number in counters.items():
+            found[name] = max(number, found.get(name, 0))
+    return found
+
+
+def _counters_in(database: str) -> list[_SambaCounter]:
+    return [each for each in _SAMBA_COUNTERS if each.database == database]
+
+
+def _store_in_desired_state(values: Values, new: Counters) -> None:
     document = store.decode(values.fetch)
-    old = document.find(NextId()) or NextId()
-    new = NextId(old.id + ACCOUNTS_MARGIN)
+    next_id = NextId(new[_ACCOUNTS])
     document.revision += 1
-    document.entries[new.key] = Entry(document.revision, document.encode(new))
-    # In a cluster that has never had an export, a higher id would have 60.nfs change the server's files.
+    document.entries[next_id.key] = Entry(document.revision, document.encode(next_id))
+    document.restored_export_id = min(new[_EXPORTS], export_table.IDS.stop)
+    # Older releases know only this one. Without an export, it would have 60.nfs change the server's files.
     if document.next_export_id > export_table.IDS.start:
-        document.next_export_id = min(document.next_export_id + SMALL_MARGIN, export_table.IDS.stop)
+        document.next_export_id = document.restored_export_id
     for key, value in store.encode(document).items():
         values.store(key, value)

@@ -22,6 +22,7 @@ from ctdbpy.backup.archive import ArchiveReader, unpack
 from ctdbpy.backup.collection import HostFile
 from ctdbpy.backup.creation import to_host_file
 from ctdbpy.backup.manifest import DatabaseEntry, Manifest
+from ctdbpy.backup.subject import RESTORED
 from ctdbpy.client import backups
 from ctdbpy.client.connection import Connection, NoDaemon
 from ctdbpy.config.configuration import host_problems, host_warnings, load
@@ -109,7 +110,9 @@ def install(file: IO[bytes], paths: Paths, *, overwrite: bool, root: Path = Path
             _move(temporary, persistent / name)
         _write_files(manifest, contents, paths, change)
     if root == Path("/"):
-        script_setup.disable_all_units(replace(Node.from_environment(os.environ), base=paths.etc))
+        host = replace(Node.from_environment(os.environ), base=paths.etc)
+        RESTORED.set(host)
+        script_setup.disable_all_units(host)
     return InstallResult(
         str(change.aside) if change.aside.exists() else "",
         (*change.notes, *(_problems(paths) if root == Path("/") else ())),

@@ -1,23 +1,27 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Regular backups: of the persistent databases by 95.database, and of the whole cluster at night."""
+"""Backups of the persistent databases by 95.database, those of the whole cluster, and restores."""
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
 from ctdbpy.runtime.declarations import Action, Job, Service, lazy_import
+from ctdbpy.runtime.state import Lifetime, Marker
 
 if TYPE_CHECKING:
-    from ctdbpy.backup import database_backup, link_transfer, nightly, nightly_backup
+    from ctdbpy.backup import database_backup, link_transfer, nightly, nightly_backup, noted_counters
 else:
-    database_backup, link_transfer, nightly, nightly_backup = lazy_import(
-        "ctdbpy.backup", "database_backup", "link_transfer", "nightly", "nightly_backup"
+    database_backup, link_transfer, nightly, nightly_backup, noted_counters = lazy_import(
+        "ctdbpy.backup", "database_backup", "link_transfer", "nightly", "nightly_backup", "noted_counters"
     )
 
 #: A nightly backup that takes longer is killed.
 NIGHTLY_TIMEOUT_S: Final = 50 * 60
 #: So often each node asks whether one is due.
 NIGHTLY_INTERVAL_S: Final = 5 * 60
+
+#: Exists from a restore until the node has noted the counters of ids.
+RESTORED: Final = Marker("restored", Lifetime.LASTING)
 
 DATABASE_BACKUP_SERVICE: Final = Service("backup", lambda: database_backup.run)
 NIGHTLY_BACKUP_SERVICE: Final = Service(
@@ -28,10 +32,21 @@ NIGHTLY_BACKUP_SERVICE: Final = Service(
     order=40,
     is_needed=lambda node, _event: bool(node.option("CTDB_BACKUP_DIR")),
 )
+RESTORE_SERVICE: Final = Service(
+    "restore",
+    lambda: noted_counters.run,
+    tolerates_check_errors=True,
+    node_events=("monitor",),
+    order=45,
+    is_needed=lambda node, _event: RESTORED.exists(node),
+)
 
 #: Its request proves that the caller has the cluster key, and its answer is encrypted.
 SEND_FILES: Final = Action("backup.files", lambda: link_transfer.send, needs_trust=False, is_rare=True)
 
+NOTE_COUNTERS: Final = Job(
+    "note-counters", lambda: noted_counters.note_after_restore, timeout_s=600, interval_s=60
+)
 #: Most runs find that no backup is due.
 BACK_UP_DATABASES: Final = Job(
     "backup",

@@ -47,6 +47,7 @@ class Document(DesiredState):
                 revision=int(data["revision"]),
                 next_export_id=int(data["next_export_id"]),
                 removed_luns=dict(data.get("removed_luns", {})),
+                restored_export_id=int(data.get("restored_export_id", 0)),
             )
             for each in data["failures"]:
                 document.failures.append(Failure(each["revision"], each["keys"], each["node"], each["error"]))
@@ -65,6 +66,7 @@ class Document(DesiredState):
             "failures": [asdict(failure) for failure in self.failures],
             "next_export_id": self.next_export_id,
             "removed_luns": self.removed_luns,
+            "restored_export_id": self.restored_export_id,
         }
 
     def only(self, kind: type[Value]) -> Document:

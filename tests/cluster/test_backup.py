@@ -3,9 +3,11 @@
 
 from __future__ import annotations
 
+import json
 import re
 import shlex
 from collections.abc import Iterator
+from itertools import pairwise
 from pathlib import Path
 
 import pytest
@@ -18,6 +20,7 @@ LIMIT_S = 60.0
 MANUAL = Path(__file__).resolve().parents[2] / "docs/how-to/backup.md"
 BACKUPS, KEY, COPY = "/cluster/backups", "/etc/backup.key", "/etc/cluster.tar.gz"
 OLD, NEW = ["n0", "n1", "n2"], ["n3", "n4"]
+BACKENDS = ("tdb", "tdb2", "autorid")
 
 
 @pytest.fixture
@@ -104,3 +107,58 @@ def test_a_lost_cluster_is_restored_on_other_hosts(bed: Bed) -> None:
     # The user logs in with the old password, at the replaced address.
     put = f"smbclient -s /dev/null //10.78.0.211/docs -U clerk%{PASSWORD} -c 'put /etc/passwd file'"
     lab.wait_for("c0", put)
+    lab.wait_for("n3", "ctdbctl status --check")
+
+
+#: winbindd prints a new uid and gid, and then the id of a SID of BUILTIN that needs a new range of autorid.
+ALLOCATE = """
+    winbindd --foreground --no-process-group --option='idmap config * : backend = {backend}' \\
+        --option='idmap config * : range = 1000000-1999999999' >/dev/null 2>&1 &
+    until wbinfo --ping >/dev/null 2>&1; do kill -0 $!; sleep 0.2; done
+    wbinfo --allocate-uid; wbinfo --allocate-gid
+    test {backend} != autorid || wbinfo --sid-to-gid S-1-5-32-{number}00000
+    kill $!; wait
+"""
+
+
+def assign_ids(bed: Bed, number: int) -> dict[str, list[int]]:
+    """Have the product and Samba give out the next id of each counter."""
+    lab, name = bed.lab, f"user{number}"
+    bed.add_users(name)
+    bed.ctl(f"export add /cluster/{name} 10.78.0.0/24")
+    exports = json.loads(bed.ctl("--json export list"))["exports"]
+    ids = {"export": [each["export_id"] for each in exports if each["path"] == f"/cluster/{name}"]}
+    scripts = {backend: ALLOCATE.format(backend=backend, number=number) for backend in BACKENDS}
+    scripts["uid"] = f"id -u {name}"
+    scripts["rid"] = f"pdbedit -v {name} | sed -n 's/^User SID.*-//p'"
+    for counter, script in scripts.items():
+        ids[counter] = [int(each) for each in re.findall(r"\d+", lab.shell("n0", script))]
+    return ids
+
+
+@pytest.mark.release
+@pytest.mark.timeout(900)
+def test_no_restore_gives_out_an_id_twice() -> None:
+    def restore() -> None:
+        bed.on_all_nodes(bed.stop_daemon)
+        assert "is back" in bed.ctl(f"backup restore {COPY} --secrets {KEY} --overwrite --yes")
+        bed.on_all_nodes(bed.start_daemon)
+        bed.lab.wait_for("n0", "ctdb nodestatus all && test ! -e /var/lib/ctdb/scripts/lasting/restored")
+
+    def restore_databases() -> None:
+        names = "ctdbpy_shares.tdb passdb.tdb winbindd_idmap.tdb idmap2.tdb autorid.tdb"
+        assert "is back" in bed.ctl(f"backup restore-db {COPY} {names} --secrets {KEY} --yes", check=False)
+
+    with Bed(1, ["smb"]) as bed:
+        history = [assign_ids(bed, 1)]
+        bed.lab.shell("n0", f"echo a long pass phrase >{KEY}")
+        bed.ctl(f"backup create {COPY} --secrets {KEY}")
+        history.append(assign_ids(bed, 2))
+        for step in (restore, restore, restore_databases, restore):
+            step()
+            history.append(assign_ids(bed, len(history) + 1))
+        print(*history, sep="\n")
+        for before, after in pairwise(history):
+            for counter, ids in before.items():
+                assert ids and all(old < new for old, new in zip(ids, after[counter], strict=True)), counter
+        bed.lab.wait_for("n0", "ctdbctl status --check")

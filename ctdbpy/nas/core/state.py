@@ -98,6 +98,8 @@ class DesiredState(ABC):
         revision: Counts the changes.
         next_export_id: No lower id is assigned any more, because clients may have it in file handles.
         removed_luns: By identifier, the files that were LUNs, the oldest first.
+        restored_export_id: No lower id is assigned either, because exports may have had it before a restore.
+            0 in a cluster that was never restored.
     """
 
     #: The classes of values, by their KIND.
@@ -108,6 +110,17 @@ class DesiredState(ABC):
     failures: list[Failure] = field(default_factory=list)
     next_export_id: int = IDS.start
     removed_luns: dict[str, str] = field(default_factory=dict)
+    restored_export_id: int = 0
+
+    @property
+    def is_restored(self) -> bool:
+        """Whether it comes from a backup, and so knows nothing of the entries that were added after that."""
+        return bool(self.restored_export_id)
+
+    @property
+    def free_export_ids(self) -> range:
+        """The ids that no export has had yet."""
+        return range(max(self.next_export_id, self.restored_export_id), IDS.stop)
 
     @abstractmethod
     def encode(self, value: Value) -> Fields:

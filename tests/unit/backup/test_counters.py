@@ -14,6 +14,7 @@ from ctdbpy.backup.nightly_schedule import Result, Series
 from ctdbpy.nas import store
 from ctdbpy.nas.entries import Export, User
 from ctdbpy.nas.kinds.account.kind import with_ids
+from ctdbpy.servers.nfs.export_table import IDS
 from ctdbpy.servers.storage.share_database import DATABASE
 from ctdbpy.store.tdb import Tdb
 
@@ -40,7 +41,7 @@ def test_a_new_user_or_export_gets_no_id_from_after_the_backup():
     add(cluster, "anna")
     backup = Values(cluster)
     lost_uid, lost_export_id = add(cluster, "olga")
-    counters.advance(DATABASE, backup)
+    counters.advance(DATABASE, backup, {})
     assert add(backup, "quinn") == (lost_uid + 10_000, lost_export_id + 1000)
 
 
@@ -57,7 +58,7 @@ def test_samba_gives_a_new_user_a_sid_beyond_the_margin(tmp_path):
 
     rid = add_user("daemon")
     with Tdb.open(tmp_path / "passdb.tdb") as tdb:
-        counters.advance("passdb.tdb", tdb)
+        counters.advance("passdb.tdb", tdb, {})
     assert add_user("bin") == rid + 1 + 10_000
 
 
@@ -70,7 +71,19 @@ def test_a_restore_ends_the_attempt_that_has_made_its_backup():
     assert nightly._SERIES.update_in(values, list) == [replace(running, result=Result.COMPLETE), failed]
 
 
-def test_the_margin_also_holds_for_a_backup_without_users():
+def test_the_margin_also_holds_for_a_backup_without_users_and_exports():
     backup = Values()
-    counters.advance(DATABASE, backup)
-    assert add(backup, "quinn")[0] == add(Values(), "olga")[0] + 10_000
+    counters.advance(DATABASE, backup, {})
+    # A node leaves the NFS server alone until the first export.
+    assert store.decode(backup.fetch).next_export_id == IDS.start
+    lost_uid, lost_export_id = add(Values(), "olga")
+    assert add(backup, "quinn") == (lost_uid + 10_000, lost_export_id + 1000)
+
+
+def test_a_second_restore_goes_beyond_the_counters_of_the_first():
+    first, second = Values(), Values()
+    counters.advance(DATABASE, first, {})
+    reached = counters.read(DATABASE, first.fetch)
+    lost_uid, lost_export_id = add(first, "olga")
+    counters.advance(DATABASE, second, {**reached, "of a later release": 7})
+    assert add(second, "quinn") == (lost_uid + 10_000, lost_export_id + 1000)

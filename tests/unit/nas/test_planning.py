@@ -191,6 +191,14 @@ def test_a_rebuilt_cluster_knows_a_file_by_its_attribute_but_not_its_copy():
     assert serve(Document(), ONE, TWO, files=files) == [stored, TARGET.identifier_of(TWO)]
 
 
+def test_a_restored_cluster_gives_a_file_no_identity_that_another_may_have_had_after_the_backup():
+    earlier, stored = f"6{'a' * 31}", f"6{'b' * 31}"
+    document = Document(restored_export_id=2000, removed_luns={earlier: ONE.file})
+    files = {ONE.file: FileFacts(MIB, identifier=stored), TWO.file: FileFacts(MIB)}
+    first, second = serve(document, ONE, TWO, files=files)
+    assert first == stored and second not in (earlier, stored, TARGET.identifier_of(TWO))
+
+
 @pytest.mark.parametrize(
     ("difference", "algorithm"),
     [({"fsname": "b"}, "fsid"), ({}, "fsid"), ({"fsid": "2"}, "fsname"), ({"fsid": "2", "fsname": "b"}, "")],

@@ -12,7 +12,7 @@ from ctdbpy.backup import cluster_restore
 from ctdbpy.backup.creation import SECRET_DATABASES
 from ctdbpy.cli.ctdbctl.backup.group import backup, creation_time, secrets_option
 from ctdbpy.cli.ctdbctl.framework.commands import Answer, wait_option, yes_option
-from ctdbpy.cli.ctdbctl.framework.session import Session, current_author
+from ctdbpy.cli.ctdbctl.framework.session import Session, current_author, print_note
 from ctdbpy.config.paths import Paths
 from ctdbpy.errors import ClientError
 from ctdbpy.system.ssh import LOCAL
@@ -72,13 +72,14 @@ def restore(
         # Nodes that are restored one by one have to get the same database.
         if this_node is None:
             cluster_restore.record_restore(unpacked, chosen[-1].node.number, current_author())
+        replaced_disks = cluster_restore.replaced_disks(unpacked)
         rows = []
         for part in chosen:
             session.progress(f"node {part.node.number} is restored")
             rows.append(
                 cluster_restore.install_node(part, targets[part.node.number], unpacked, overwrite, scratch)
             )
-    to_do = [*cluster_restore.remaining_steps(unpacked, mapping, parts, has_key=bool(key))]
+    to_do = [*replaced_disks, *cluster_restore.remaining_steps(unpacked, mapping, parts, has_key=bool(key))]
     session.clear_progress()
     session.show({"nodes": rows, "to_do": to_do}, _format_result)
     return int(any(row["problem"] for row in rows))
@@ -95,7 +96,7 @@ def restore_db(session: Session, file: Path, names: tuple[str, ...], key: bytes)
     """Replace all records of databases of the running cluster by those in a backup."""
     paths = Paths.from_environment(os.environ)
     with cluster_restore.unpack(file, paths, key) as (unpacked, _scratch):
-        known = {each.name: (each, path) for each, path in unpacked.databases}
+        known = {each.name for each, _path in unpacked.databases}
         for name in names:
             if name not in known:
                 hint = "; it is among the secrets: name the passphrase with --secrets"
@@ -107,10 +108,13 @@ def restore_db(session: Session, file: Path, names: tuple[str, ...], key: bytes)
         session.confirm(
             f"all records of {', '.join(names)} are replaced on every node by those of {timestamp}"
         )
+        warnings = [cluster_restore.ACCESS_IS_BACK]
         with session.cluster() as cluster:
             for name in names:
-                cluster_restore.restore_database(cluster, *known[name])
+                warnings += cluster_restore.restore_database(cluster, unpacked, name)
     session.done(f"{', '.join(names)}: as of {timestamp}", databases=names)
+    for each in dict.fromkeys(warnings):
+        print_note(f"warning: {each}")
 
 
 def _format_result(answer: Answer) -> str:

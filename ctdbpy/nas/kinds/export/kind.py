@@ -114,7 +114,7 @@ def _observe(observation: Observation, export: Export) -> None:
 
 def _free_id(document: DesiredState, export: Export, taken: Collection[int]) -> int:
     """The lowest id that no export has had yet. Raises EntryError."""
-    for number in range(document.next_export_id, IDS.stop):
+    for number in document.free_export_ids:
         if number not in taken:
             return number
     raise EntryError(export.key, f"cannot export {export.path!r}: all export ids have been used")

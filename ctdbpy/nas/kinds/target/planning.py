@@ -176,17 +176,30 @@ class _Luns:
 
     def _earlier_identifiers(self, target: Target, lun: Lun) -> Iterator[str]:
         """The candidates for that, the most certain first."""
+        is_restored = self._plan.document.is_restored
+        created_with = self._plan.facts.files[lun.file].identifier
+        if is_restored:
+            # Another file may have taken this path after the backup.
+            yield created_with
         for identifier, file in reversed(self._files.items()):
             if file == lun.file:
                 yield identifier
-        yield self._plan.facts.files[lun.file].identifier
+        yield created_with
         # The LUN's file has been moved.
         predecessor = self._predecessor(target, lun)
         if predecessor:
             yield target.identifier_of(predecessor)
         # It comes from iscsi.yaml, or from the dump of an older release.
-        if target.identifier_of(lun) not in self._files:
-            yield target.identifier_of(lun)
+        by_name = target.identifier_of(lun)
+        if by_name in self._files:
+            return
+        if is_restored and not lun.identifier:
+            self._plan.note(
+                f"{lun.file!r} gets a new identity, because another disk may have had {by_name} before the "
+                "restore; if initiators know this file by it, give it as 'identifier' with 'ctdbctl apply'"
+            )
+        else:
+            yield by_name
 
     def _predecessor(self, target: Target, lun: Lun) -> Lun | None:
         """The LUN that has this one's number before the change."""
