@@ -67,7 +67,7 @@ class Site:
     def files(self):
         return sorted(path.name for path in self.backups.iterdir())
 
-    def _fetch_parts(self, _nodes, *, secrets):
+    def _fetch_parts(self, _connection, _nodes, *, secrets):
         parts = []
         for pnn, key in enumerate((self.key.read_bytes(), self.other_key)):
             files = [HostFile("/etc/ctdb/nodes", b"all\n")]
