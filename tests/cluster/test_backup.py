@@ -110,14 +110,20 @@ def test_a_lost_cluster_is_restored_on_other_hosts(bed: Bed) -> None:
     lab.wait_for("n3", "ctdbctl status --check")
 
 
-#: winbindd prints a new uid and gid, and then the id of a SID of BUILTIN that needs a new range of autorid.
+#: winbindd gives out a uid and a gid.
 ALLOCATE = """
     winbindd --foreground --no-process-group --option='idmap config * : backend = {backend}' \\
         --option='idmap config * : range = 1000000-1999999999' >/dev/null 2>&1 &
     until wbinfo --ping >/dev/null 2>&1; do kill -0 $!; sleep 0.2; done
     wbinfo --allocate-uid; wbinfo --allocate-gid
-    test {backend} != autorid || wbinfo --sid-to-gid S-1-5-32-{number}00000
     kill $!; wait
+"""
+#: Only a domain gets a range by itself. But `net` accepts no limit below the next range, which shows it.
+TAKE_RANGE = """
+    idmap() {{ net --option='idmap config * : backend = autorid' idmap "$@" >/dev/null 2>&1; }}
+    limit() {{ idmap set config "minvalue:1000000 rangesize:100000 maxranges:$1"; }}
+    for next in $(seq 99); do ! limit $next || break; done
+    limit 99; idmap set range $next S-1-5-21-1-2-{number}; echo $next
 """
 
 
@@ -128,7 +134,8 @@ def assign_ids(bed: Bed, number: int) -> dict[str, list[int]]:
     bed.ctl(f"export add /cluster/{name} 10.78.0.0/24")
     exports = json.loads(bed.ctl("--json export list"))["exports"]
     ids = {"export": [each["export_id"] for each in exports if each["path"] == f"/cluster/{name}"]}
-    scripts = {backend: ALLOCATE.format(backend=backend, number=number) for backend in BACKENDS}
+    scripts = {backend: ALLOCATE.format(backend=backend) for backend in BACKENDS}
+    scripts["range"] = TAKE_RANGE.format(number=number)
     scripts["uid"] = f"id -u {name}"
     scripts["rid"] = f"pdbedit -v {name} | sed -n 's/^User SID.*-//p'"
     for counter, script in scripts.items():
