@@ -29,7 +29,9 @@ SMALL_MARGIN: Final = 1000
 RANGES_MARGIN: Final = 4
 _COUNTER_BYTES: Final = 4
 _COUNTER_MAX: Final = 2**31 - 1
+#: The two parts of `NextId`. Its margin is counted in the ids that are free, which only the hosts know.
 _ACCOUNTS: Final = "accounts"
+_SKIPPED_ACCOUNTS: Final = "skipped accounts"
 _EXPORTS: Final = "exports"
 
 
@@ -63,7 +65,8 @@ _SAMBA_COUNTERS: Final = (
     _SambaCounter("autorid.tdb", "NEXT ALLOC GID", SMALL_MARGIN),
 )
 _MARGINS: Final = {
-    _ACCOUNTS: ACCOUNTS_MARGIN,
+    _ACCOUNTS: 0,
+    _SKIPPED_ACCOUNTS: ACCOUNTS_MARGIN,
     _EXPORTS: SMALL_MARGIN,
     **{each.name: each.margin for each in _SAMBA_COUNTERS},
 }
@@ -74,7 +77,12 @@ def read(database: str, fetch: Callable[[bytes], bytes]) -> dict[str, int]:
     """The counters of one of the `DATABASES`. Raises CheckError."""
     if database == share_database.DATABASE:
         document = store.decode(fetch)
-        return {_ACCOUNTS: (document.find(NextId()) or NextId()).id, _EXPORTS: document.free_export_ids.start}
+        next_id = document.find(NextId()) or NextId()
+        return {
+            _ACCOUNTS: next_id.id - next_id.margin,
+            _SKIPPED_ACCOUNTS: next_id.margin,
+            _EXPORTS: document.free_export_ids.start,
+        }
     found = {}
     for counter in _counters_in(database):
         stored = fetch(counter.key)
@@ -115,7 +123,7 @@ def _counters_in(database: str) -> list[_SambaCounter]:
 
 def _store_in_desired_state(values: Values, new: Counters) -> None:
     document = store.decode(values.fetch)
-    next_id = NextId(new[_ACCOUNTS])
+    next_id = NextId(min(new[_ACCOUNTS] + new[_SKIPPED_ACCOUNTS], _COUNTER_MAX), new[_SKIPPED_ACCOUNTS])
     document.revision += 1
     document.entries[next_id.key] = Entry(document.revision, document.encode(next_id))
     document.restored_export_id = min(new[_EXPORTS], export_table.IDS.stop)

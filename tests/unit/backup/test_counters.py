@@ -27,11 +27,11 @@ class Values(dict):
         self[key] = value
 
 
-def add(values, name):
+def add(values, name, used=()):
     """Add a user and an export, and return their ids."""
     document = store.decode(values.fetch)
     user, export = User(name), Export(f"/fs/{name}", ["*"])
-    document.propose({**with_ids(document, {user.key: user}, ()), export.key: export})
+    document.propose({**with_ids(document, {user.key: user}, used), export.key: export})
     values.update(store.encode(document))
     return document.find(user).id, document.find(export).id
 
@@ -78,6 +78,13 @@ def test_the_margin_also_holds_for_a_backup_without_users_and_exports():
     assert store.decode(backup.fetch).next_export_id == IDS.start
     lost_uid, lost_export_id = add(Values(), "olga")
     assert add(backup, "quinn") == (lost_uid + 10_000, lost_export_id + 1000)
+
+
+def test_a_range_of_the_hosts_does_not_use_the_margin_up():
+    idmap_range = [(10_000, 999_999)]
+    backup = Values()
+    counters.advance(DATABASE, backup, {})
+    assert add(backup, "quinn", idmap_range)[0] == add(Values(), "olga", idmap_range)[0] + 10_000
 
 
 def test_a_second_restore_goes_beyond_the_counters_of_the_first():

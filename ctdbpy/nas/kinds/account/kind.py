@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import replace
+from itertools import islice
 from typing import Final
 
 from ctdbpy.nas.core.facts import Questions
@@ -67,12 +68,13 @@ def with_ids(document: DesiredState, changes: Changes, used: Iterable[Sequence[i
     counter_key = NextId().key
     counter = select(NextId, changes).get(counter_key) or document.at(NextId, counter_key) or NextId()
     given = [(account.id, account.id) for account in new.values()]
-    free = model.free_ids(counter.id, [*used, *given])
-    next_id = counter.id
+    free = islice(model.free_ids(counter.id - counter.margin, [*used, *given]), counter.margin, None)
+    next_id, margin = counter.id, counter.margin
     for key, account in new.items():
-        new[key] = replace(account, id=account.id or next(free))
+        if not account.id:
+            new[key], margin = replace(account, id=next(free)), 0
         next_id = max(next_id, new[key].id + 1)
-    return {**new, counter_key: NextId(next_id)}
+    return {**new, counter_key: NextId(next_id, margin)}
 
 
 def removed_users(run: Run) -> list[User]:

@@ -142,13 +142,18 @@ class User(Account):
 
 @dataclass(frozen=True, slots=True)
 class NextId(Value):
-    """The counter of uids and gids. No lower id is assigned any more, because files may still have it."""
+    """The counter of uids and gids. No lower id is assigned any more, because files may still have it.
+
+    margin: a restore has added this to `id`. Ids in a range that a host uses do not count for it, so the next
+    account may have to skip more.
+    """
 
     KIND = "ids"
     script = NODE
     identity = "next"
 
     id: int = FIRST_ID
+    margin: int = 0
 
     def __str__(self) -> str:
         return "the next id for users and groups"
@@ -159,7 +164,7 @@ class NextId(Value):
 
     def completed(self, old: NextId | None) -> NextId:
         """Keep the higher of the two, so that an old dump can be applied."""
-        if old is not None and old.id > self.id:
+        if old is not None and old.id >= self.id:
             return old
         return self
 
