@@ -75,7 +75,7 @@ def _remap_desired_state(file: Path, new: Mapping[str, str]) -> None:
 
 def bring_up_to_date(unpacked: UnpackedBackup) -> None:
     """Change what would be wrong in the databases by now. Each host gets the same. Raises CtdbpyError."""
-    reached = noted_counters.read(_desired_state(unpacked).needs().directories)
+    reached = noted_counters.read(read_desired_state(unpacked).needs().directories)
     for entry, file in unpacked.databases:
         _bring_up_to_date(entry.name, file, reached)
 
@@ -93,8 +93,8 @@ def _bring_up_to_date(database: str, file: Path, reached: counters.Counters) -> 
         values.save()
 
 
-def _desired_state(unpacked: UnpackedBackup) -> Document:
-    """Empty if the backup has none, or a damaged one."""
+def read_desired_state(unpacked: UnpackedBackup) -> Document:
+    """That of the backup. It is empty if there is none, or a damaged one."""
     for entry, file in unpacked.databases:
         if entry.name == share_database.DATABASE:
             with suppress(CheckError):
@@ -105,7 +105,7 @@ def _desired_state(unpacked: UnpackedBackup) -> Document:
 def replaced_disks(unpacked: UnpackedBackup) -> list[str]:
     """A warning for each LUN whose file was created anew after the backup, as another disk."""
     warnings = []
-    for target in _desired_state(unpacked).values(Target):
+    for target in read_desired_state(unpacked).values(Target):
         for lun in target.luns:
             with suppress(CtdbpyError, OSError):
                 found = lun_files.inspect(lun.file)
@@ -270,7 +270,7 @@ def restore_database(cluster: Cluster, unpacked: UnpackedBackup, name: str) -> l
     """
     connection = cluster.connection
     entry, path = next(each for each in unpacked.databases if each[0].name == name)
-    directories = _desired_state(unpacked).needs().directories
+    directories = read_desired_state(unpacked).needs().directories
     with_counters = counters.DATABASES & {name}
     reached = noted_counters.read(directories)
     with suppress(ClientError):  # A damaged database is a reason to restore it.

@@ -354,6 +354,16 @@ def unit_of(daemon: Daemon) -> str:
     return next(filter(_is_installed, daemon.units), daemon.units[0])
 
 
+def is_masked(unit: str) -> bool:
+    """Whether systemd would refuse to start a service. This starts no program."""
+    return any(os.path.realpath(f"{each}/{unit}.service") == os.devnull for each in _UNIT_DIRECTORIES)
+
+
+def starts_at_boot(unit: str) -> bool:
+    """Whether a service is enabled in the usual way. This starts no program."""
+    return os.path.lexists(f"{_UNIT_DIRECTORIES[0]}/multi-user.target.wants/{unit}.service")
+
+
 def _is_installed(unit: str) -> bool:
     return any(os.path.exists(f"{directory}/{unit}.service") for directory in _UNIT_DIRECTORIES)
 

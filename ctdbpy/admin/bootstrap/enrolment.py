@@ -7,22 +7,22 @@ step is idempotent, so repeating the command goes on after a failure.
 
 from __future__ import annotations
 
-import base64
 import socket
-from collections.abc import Iterator
+from collections.abc import Collection, Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from ipaddress import ip_address
 from pathlib import Path
 from typing import Final
 
-from ctdbpy.admin.bootstrap import host_steps, nas_needs, second_addresses, setup
+from ctdbpy.admin.bootstrap import host_needs, host_steps, peer_comparison, second_addresses, setup
+from ctdbpy.admin.bootstrap.host_needs import HostNeeds
 from ctdbpy.admin.bootstrap.host_steps import CopiedFile
 from ctdbpy.admin.bootstrap.plan import HostReport, NewNode, missing_mounts
 from ctdbpy.admin.configuration import arbiter, edits
 from ctdbpy.admin.configuration.rollout import RolloutPlan
 from ctdbpy.admin.nas import change
-from ctdbpy.backup.collection import collect_files
+from ctdbpy.backup.collection import HostFile, collect_files
 from ctdbpy.client.connection import Refused, TimeUp
 from ctdbpy.client.nodes import Cluster, connected
 from ctdbpy.config.configuration import load
@@ -36,10 +36,14 @@ from ctdbpy.daemon.files import own_address
 from ctdbpy.diagnosis.checks.network import firewall_problems
 from ctdbpy.errors import ClientError, HostError, InvalidArgument, NotFound
 from ctdbpy.maintenance import drain, records
-from ctdbpy.nas.entries import LOCK_FORWARDING, Service
+from ctdbpy.nas.document import Document
+from ctdbpy.nas.entries import LOCK_FORWARDING, SAMBA, Service
 from ctdbpy.nas.kinds.target.kind import why_not_grow
 from ctdbpy.runtime import event_scripts
 from ctdbpy.servers.nfs.locking import nlm_forwarding
+from ctdbpy.servers.smb.setup import read_configuration as read_samba
+from ctdbpy.servers.smb.smb_conf import SambaConfiguration
+from ctdbpy.system.ssh import LOCAL
 from ctdbpy.wire.cluster_keys import keys_text
 from ctdbpy.wire.controls import Control
 
@@ -275,50 +279,95 @@ def _look(cluster: Cluster, file: ClusterFile, new: NewNode) -> tuple[ClusterNod
 
 
 def _checked(cluster: Cluster, paths: Paths, enrolment: Enrolment, choices: Choices) -> Enrolment:
+    """Choose the host's files. Raises ClientError with all that keeps it from serving as this node does."""
+    node, warnings, prefix = enrolment.node, enrolment.warnings, _prefix(enrolment.node.address)
+    file = read_cluster(enrolment.text, str(paths.cluster))
+    own = file.node(cluster.connection.pnn) or node
+    is_near = own.site == node.site
     document = change.read(cluster).document
-    wanted = [each.script for each in document.values(Service) if each.is_on]
-    enrolment.files = list(_files(paths, wanted, enrolment.warnings, copies=choices.copies))
+    services = [each.script for each in document.values(Service) if each.is_on]
+
+    configuration, unreadable = collect_files(paths, secrets=True)
+    warnings += [f"not copied: {each}" for each in unreadable]
+    copied = list(_select_files(configuration, paths, services, copies=choices.copies))
+    enrolment.files = list(map(host_steps.encode_file, copied))
     if enrolment.plan:
-        enrolment.warnings += [*enrolment.plan.warnings, *edits.describe_absent(enrolment.plan)]
-    prefix = _prefix(enrolment.node.address)
-    file = edits.read_file(cluster)
-    own = file.node(cluster.connection.pnn) or enrolment.node
-    is_near = len({each.site or file.effective_main_site for each in (own, enrolment.node)}) == 1
-    if not event_scripts.is_enabled(LOCK_FORWARDING):
-        wanted = [each for each in wanted if each != LOCK_FORWARDING]
-    elif reason := nlm_forwarding.why_not_on_link([enrolment.node.address]):
-        if is_near:
-            raise ClientError(
-                f"{prefix}{reason}, so {LOCK_FORWARDING} would fail; give it another site with --site, "
-                "or first disable that script on all nodes"
-            )
-        enrolment.warnings.append(f"{reason}, so {nlm_forwarding.REFUSAL_NOTE}")
-    with setup.probe_file("" if enrolment.node.site else file.lock, prefix) as probe:
-        setup.request_all(
-            [enrolment.node],
-            prefix,
-            host_steps.check,
-            text=enrolment.text,
-            key_ids=[key.id for key in read_keys(paths.cluster_key)],
-            probe=probe,
-            joins=True,
-            scripts=[
-                *wanted,
-                *(Path(each["path"]).stem for each in enrolment.files if each["path"].endswith(".script")),
-            ],
+        warnings += [*enrolment.plan.warnings, *edits.describe_absent(enrolment.plan)]
+
+    if event_scripts.is_enabled(LOCK_FORWARDING):
+        _check_lock_forwarding(enrolment, is_near=is_near)
+    elif LOCK_FORWARDING in services:
+        services.remove(LOCK_FORWARDING)
+    samba = read_samba() if event_scripts.is_enabled(SAMBA) else SambaConfiguration.parse("")
+    needs = _needs(file, node, document, samba, configuration, copied, services)
+
+    key_ids = [key.id for key in read_keys(paths.cluster_key)]
+    with setup.probe_file("" if node.site else file.lock, prefix) as probe:
+        (reply,) = setup.request_all(
+            [node], prefix, host_steps.check, text=enrolment.text, key_ids=key_ids, probe=probe, joins=True
         )
+    problems = reply["found"] + _lacks_alone(node, own, needs, warnings)
     # A node at another site has the files through a cache, which may start later.
-    with nas_needs.offered(document, enrolment.warnings, with_directories=is_near) as offer:
-        setup.request_all([enrolment.node], prefix, host_steps.check_nas, offer=offer)
+    with peer_comparison.offered(document, samba, warnings, with_directories=is_near) as offer:
+        (reply,) = setup.request_all([node], prefix, host_steps.compare, offer=offer)
+    setup.raise_problems(prefix, [node], [problems + reply["found"]])
     return enrolment
 
 
-def _files(paths: Paths, services: list[str], warnings: list[str], *, copies: bool) -> Iterator[CopiedFile]:
-    """What a backup would take of this host's configuration. The node enables `services` by itself."""
-    found, unreadable = collect_files(paths, secrets=True)
-    warnings += [f"not copied: {each}" for each in unreadable]
+def _check_lock_forwarding(enrolment: Enrolment, *, is_near: bool) -> None:
+    address = enrolment.node.address
+    if not (reason := nlm_forwarding.why_not_on_link([address])):
+        return
+    if is_near:
+        raise ClientError(
+            f"{_prefix(address)}{reason}, so {LOCK_FORWARDING} would fail; give it another site with --site, "
+            "or first disable that script on all nodes"
+        )
+    enrolment.warnings.append(f"{reason}, so {nlm_forwarding.REFUSAL_NOTE}")
+
+
+def _needs(
+    file: ClusterFile,
+    node: ClusterNode,
+    document: Document,
+    samba: SambaConfiguration,
+    configuration: Collection[HostFile],
+    copied: Collection[HostFile],
+    services: list[str],
+) -> HostNeeds:
+    """What the host needs for this node's configuration, of which it gets the copied files."""
+    declared = document.needs()
+    named = {*declared.files, *declared.secrets}
+    # The other files show what the servers need, even if the administrator writes them there by hand.
+    describing = [
+        each
+        for each in configuration
+        if each in copied or not (each.path in named or each.path.endswith(".script"))
+    ]
+    needs = host_needs.derive(file, node.number, document, describing, services)
+    # Samba's registry may have shares that were made by hand.
+    modules = {*needs.modules, *samba.modules()}
+    # `peer_comparison` has the stronger proof of the mounts.
+    return replace(needs, modules=sorted(modules), shared_directories=[])
+
+
+def _lacks_alone(node: ClusterNode, own: ClusterNode, needs: HostNeeds, warnings: list[str]) -> list[str]:
+    """What the host lacks, and this node has. The rest is a warning: the host is no worse for it."""
+    prefix = _prefix(node.address)
+    (lacks,) = setup.find_lacks({node: needs}, prefix)
+    if not lacks or is_local_address(node.address):
+        return lacks
+    (shared,) = setup.find_lacks({NewNode(LOCAL, own.name): needs}, prefix)
+    warnings += [f"on this host and on {node.address}: {each}" for each in lacks if each in shared]
+    return [each for each in lacks if each not in shared]
+
+
+def _select_files(
+    configuration: Iterable[HostFile], paths: Paths, services: list[str], *, copies: bool
+) -> Iterator[HostFile]:
+    """Those files of this host that the new one gets. The node enables `services` by itself."""
     own_directory = paths.cluster.parent
-    for each in found:
+    for each in configuration:
         path = Path(each.path)
         if path.parent == own_directory and (
             path == paths.own_node or path.name.lstrip(".").startswith("cluster")
@@ -331,13 +380,4 @@ def _files(paths: Paths, services: list[str], warnings: list[str], *, copies: bo
         ):
             continue
         if copies or path.is_relative_to(own_directory):
-            content = base64.b64encode(each.content).decode()
-            yield CopiedFile(
-                path=each.path,
-                content=content,
-                target=each.target,
-                mode=each.mode,
-                owner=each.owner,
-                group=each.group,
-                is_secret=each.is_secret,
-            )
+            yield each

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The node actions that make a host a node, for `cluster init`, `node add` and `node replace`.
+"""The node actions that make a host a node, for `cluster init`, `node add`, `node replace` and a restore.
 
 No daemon runs there yet, so they arrive by ssh, as `cluster new-host`. They write any file as root, so a
 daemon must never offer them. Each is idempotent. The "unfinished" marker tells a later run that it may
@@ -17,7 +17,8 @@ from dataclasses import asdict
 from pathlib import Path
 from typing import Any, Final, TypedDict
 
-from ctdbpy.admin.bootstrap import host_facts, lost_majority, nas_needs
+from ctdbpy.admin.bootstrap import host_facts, host_lacks, lost_majority, peer_comparison
+from ctdbpy.admin.bootstrap.host_needs import HostNeeds
 from ctdbpy.admin.bootstrap.plan import SOURCE
 from ctdbpy.admin.configuration.storage_driver import probe_driver
 from ctdbpy.backup.collection import HostFile
@@ -36,7 +37,6 @@ from ctdbpy.diagnosis.checks.second_path import find_obstacle
 from ctdbpy.errors import ClientError, CtdbpyError, ProgramError
 from ctdbpy.host.files.atomic import replace_file
 from ctdbpy.host.process.file_users import end_users
-from ctdbpy.nas.hosts.scripts import missing_package
 from ctdbpy.programs import run_program
 from ctdbpy.runtime import script_setup
 from ctdbpy.runtime.node import Node
@@ -69,6 +69,19 @@ class CopiedFile(TypedDict):
     is_secret: bool
 
 
+def encode_file(file: HostFile) -> CopiedFile:
+    """A file for `store`."""
+    return CopiedFile(
+        path=file.path,
+        content=base64.b64encode(file.content).decode(),
+        target=file.target,
+        mode=file.mode,
+        owner=file.owner,
+        group=file.group,
+        is_secret=file.is_secret,
+    )
+
+
 def handle_request(request: dict[str, Any]) -> dict[str, Any]:
     """Run the step that `do` names, with the other fields as its arguments. Raises CtdbpyError."""
     name = request.pop("do")
@@ -95,24 +108,20 @@ def second_path(_node: Node, *, addresses: dict[str, str], port: int) -> dict[st
     return {"obstacle": find_obstacle(next(filter(is_local_address, addresses)), addresses, port)}
 
 
-def check(
-    node: Node,
-    *,
-    text: str,
-    key_ids: list[str],
-    probe: str,
-    joins: bool = False,
-    scripts: Sequence[str] = (),
-) -> dict[str, Any]:
-    """List the problems that keep the host from being a node that runs these event scripts."""
-    problems = host_facts.problems(_paths(node), host_facts.PlannedFiles(text, tuple(key_ids), probe, joins))
-    packages = sorted(set(filter(None, map(missing_package, scripts))))
-    return {"problems": [*problems, *(f"install {each} there" for each in packages)]}
+def lacks(_node: Node, *, needs: dict[str, Any]) -> dict[str, Any]:
+    """List what the host lacks of these `HostNeeds`."""
+    return {"found": list(host_lacks.find_lacks(HostNeeds(**needs)))}
 
 
-def check_nas(_node: Node, *, offer: nas_needs.Offer) -> dict[str, Any]:
+def check(node: Node, *, text: str, key_ids: list[str], probe: str, joins: bool = False) -> dict[str, Any]:
+    """List the problems that keep the host from being a node with this cluster file."""
+    planned = host_facts.PlannedFiles(text, tuple(key_ids), probe, joins)
+    return {"found": list(host_facts.problems(_paths(node), planned))}
+
+
+def compare(_node: Node, *, offer: peer_comparison.Offer) -> dict[str, Any]:
     """List what the host would serve differently from the other nodes."""
-    return {"problems": list(nas_needs.find_problems(offer))}
+    return {"found": list(peer_comparison.find_problems(offer))}
 
 
 def store(node: Node, *, text: str, keys: str, files: Sequence[CopiedFile] = (), joins: bool = False) -> None:
@@ -265,8 +274,9 @@ _STEPS: Final[dict[str, Callable[..., Any]]] = {
     "look": look,
     "storage": storage,
     "second_path": second_path,
+    "lacks": lacks,
     "check": check,
-    "check_nas": check_nas,
+    "compare": compare,
     "store": store,
     "start": start,
     "finish": finish,

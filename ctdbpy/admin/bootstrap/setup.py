@@ -11,14 +11,15 @@ import fcntl
 import json
 import tempfile
 import time
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
-from dataclasses import dataclass, replace
+from dataclasses import asdict, dataclass, replace
 from pathlib import Path
-from typing import Any, Concatenate, Final, ParamSpec
+from typing import Any, Concatenate, Final, ParamSpec, TypeVar
 
-from ctdbpy.admin.bootstrap import host_steps
+from ctdbpy.admin.bootstrap import host_needs, host_steps
+from ctdbpy.admin.bootstrap.host_needs import HostNeeds
 from ctdbpy.admin.bootstrap.plan import SOURCE, HostReport, InitAnswers, NewNode, cluster_file, strip_location
 from ctdbpy.admin.configuration import arbiter
 from ctdbpy.admin.configuration.cluster_keys import generate_key
@@ -36,12 +37,15 @@ from ctdbpy.diagnosis.checks.peers import Clocks, Versions, clock_ahead_s
 from ctdbpy.diagnosis.checks.registry import Scope, run_checks
 from ctdbpy.diagnosis.health.link_security import query_security_notes
 from ctdbpy.errors import ClientError, ConfigError
+from ctdbpy.nas.document import Document
+from ctdbpy.nas.entries import SAMBA
 from ctdbpy.runtime.node import Node
 from ctdbpy.system.ssh import Host
 from ctdbpy.wire.cluster_keys import ClusterKey, keys_text
 from ctdbpy.wire.link_security import LinkSecurity
 
 _P = ParamSpec("_P")
+_NodeT = TypeVar("_NodeT", NewNode, ClusterNode)
 
 #: Longer than the time that a host gives its daemon to start.
 _STEP_TIMEOUT_S: Final = 200.0
@@ -125,7 +129,7 @@ def collect_reports(
         )
     progress(f"{len(nodes)} hosts have answered")
     reports = compare_hosts(nodes, UNCHANGED_PREFIX)
-    _raise_problems(UNCHANGED_PREFIX, nodes, [[each.taken] for each in reports])
+    raise_problems(UNCHANGED_PREFIX, nodes, [[each.taken] for each in reports])
     return reports
 
 
@@ -159,8 +163,11 @@ def add_storage_driver(
     return replace(answers, storage_driver=choice.setting), choice.note
 
 
-def check_all(setup: ClusterSetup, progress: Callable[[str], None]) -> None:
-    """Have each host check the files. Raises ClientError with the problems of all hosts."""
+def check_all(setup: ClusterSetup, progress: Callable[[str], None], *, share_path: str = "") -> None:
+    """Have each host check the files. Raises ClientError with the problems of all hosts.
+
+    share_path: the directory of a first share, or "".
+    """
     nodes = setup.file.nodes
     if setup.file.arbiter:
         try:
@@ -169,14 +176,27 @@ def check_all(setup: ClusterSetup, progress: Callable[[str], None]) -> None:
             raise ClientError(f"{UNCHANGED_PREFIX}{error}") from None
     progress(f"{len(nodes)} hosts have checked the files")
     with probe_file(setup.file.lock if len(nodes) > 1 else "", UNCHANGED_PREFIX) as probe:
-        request_all(
-            nodes,
-            UNCHANGED_PREFIX,
-            host_steps.check,
-            text=setup.text,
-            key_ids=[key.id for key in setup.keys],
-            probe=probe,
+        key_ids = [key.id for key in setup.keys]
+        replies = request_all(
+            nodes, UNCHANGED_PREFIX, host_steps.check, text=setup.text, key_ids=key_ids, probe=probe
         )
+    needs = {node: _first_needs(setup.file, node, share_path) for node in nodes}
+    lacks = find_lacks(needs, UNCHANGED_PREFIX)
+    problems = [reply["found"] + own for reply, own in zip(replies, lacks, strict=True)]
+    raise_problems(UNCHANGED_PREFIX, nodes, problems)
+
+
+def _first_needs(file: ClusterFile, node: ClusterNode, share_path: str) -> HostNeeds:
+    needs = host_needs.derive(file, node.number, Document(), scripts=[SAMBA] if share_path else [])
+    if share_path and len(file.nodes) > 1:
+        return replace(needs, shared_directories=[share_path])
+    return needs
+
+
+def find_lacks(needs: Mapping[_NodeT, HostNeeds], prefix: str) -> list[list[str]]:
+    """For each host in turn, what it lacks. Raises ClientError with `prefix` if some cannot be asked."""
+    requests = [{"do": host_steps.lacks.__name__, "needs": asdict(each)} for each in needs.values()]
+    return [reply["found"] for reply in _send_all(list(needs), prefix, requests)]
 
 
 @contextmanager
@@ -255,22 +275,28 @@ def request_all(
 
     Raises ClientError with `prefix` and the problems of all of them.
     """
+    assert not args
+    return _send_all(nodes, prefix, [{"do": step.__name__, **kwargs}] * len(nodes))
 
-    def send(node: NewNode | ClusterNode) -> Any:
+
+def _send_all(
+    nodes: Sequence[NewNode | ClusterNode], prefix: str, requests: list[dict[str, Any]]
+) -> list[Any]:
+    def send(node: NewNode | ClusterNode, request: dict[str, Any]) -> Any:
         try:
-            assert not args
-            request = json.dumps({"do": step.__name__, **kwargs}).encode()
-            return Host.at(node.address).query(["cluster", "new-host"], request, timeout_s=_STEP_TIMEOUT_S)
+            data = json.dumps(request).encode()
+            return Host.at(node.address).query(["cluster", "new-host"], data, timeout_s=_STEP_TIMEOUT_S)
         except ClientError as error:
             return {"problems": [str(error)]}
 
     with ThreadPoolExecutor(len(nodes) or 1) as pool:
-        replies = list(pool.map(send, nodes))
-    _raise_problems(prefix, nodes, [each.get("problems", []) for each in replies])
+        replies = list(pool.map(send, nodes, requests))
+    raise_problems(prefix, nodes, [each.get("problems", []) for each in replies])
     return replies
 
 
-def _raise_problems(prefix: str, nodes: Sequence[NewNode | ClusterNode], problems: list[list[str]]) -> None:
+def raise_problems(prefix: str, nodes: Sequence[NewNode | ClusterNode], problems: list[list[str]]) -> None:
+    """Raise ClientError with `prefix` if there are any. problems: for each node in turn."""
     texts = [
         f"{_host_label(node)}: {line}"
         for node, own in zip(nodes, problems, strict=True)
@@ -282,7 +308,9 @@ def _raise_problems(prefix: str, nodes: Sequence[NewNode | ClusterNode], problem
 
 
 def _host_label(node: NewNode | ClusterNode) -> str:
-    return f"{node.name} ({node.address})" if node.name else node.address
+    if node.name and node.address:
+        return f"{node.name} ({node.address})"
+    return node.name or node.address
 
 
 def names_of(nodes: Iterable[ClusterNode]) -> str:

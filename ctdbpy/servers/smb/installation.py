@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import re
 import shutil
+from collections.abc import Iterable
 from pathlib import Path
 from typing import Final
 
@@ -31,6 +32,23 @@ def build_option(name: str) -> str:
     """A path that is compiled into smbd, or ""."""
     found = re.search(rf"{name}: (.+)", _describe_build(shutil.which("smbd") or "smbd"))
     return found[1] if found else ""
+
+
+def missing_modules(modules: Iterable[str]) -> list[str]:
+    """Those of these `vfs objects` that smbd could not load. Source: Samba's `vfs_init_custom`."""
+    directory = build_option("MODULESDIR")
+    if not directory:
+        return []
+    built_in = _describe_build(shutil.which("smbd") or "smbd").partition("Builtin modules:")[2].split()
+    missing = set()
+    for module in modules:
+        name = module.partition(":")[0]
+        if "%" in name or f"vfs_{name}" in built_in:
+            continue
+        file = Path(name) if name.startswith("/") else Path(directory, "vfs", f"{name}.so")
+        if not file.is_file():
+            missing.add(name)
+    return sorted(missing)
 
 
 def recall(node: Node) -> None:

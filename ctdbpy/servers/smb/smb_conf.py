@@ -135,6 +135,14 @@ class SambaConfiguration:
         single = SambaConfiguration({each: self.sections[each] for each in ("global", name)})
         return next(iter(single.shares()), None)
 
+    def modules_of(self, name: str) -> list[str]:
+        """The `vfs objects` of a share."""
+        return split_list(self.text(name, MODULES))
+
+    def modules(self) -> set[str]:
+        """The `vfs objects` of all shares."""
+        return {module for name in self.sections for module in self.modules_of(name)}
+
     def without_fileid(self) -> dict[str, str]:
         """The directories, by name, of the shares whose files smbd identifies by their device number."""
         names = [name for name in self.sections if FILEID not in split_list(self.text(name, MODULES))]

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import click
 
+from ctdbpy.admin.bootstrap import restored_hosts
 from ctdbpy.backup import cluster_restore
 from ctdbpy.backup.creation import SECRET_DATABASES
 from ctdbpy.cli.ctdbctl.backup.group import backup, creation_time, secrets_option
@@ -41,6 +42,11 @@ from ctdbpy.system.ssh import LOCAL
     metavar="NUMBER",
     help="Restore only this host, as node NUMBER. For hosts that cannot reach each other by ssh.",
 )
+@click.option(
+    "--force",
+    is_flag=True,
+    help="Go on if hosts lack packages, keys or mounts, and list those as left to do.",
+)
 @secrets_option
 @yes_option
 @wait_option
@@ -52,6 +58,7 @@ def restore(
     words: tuple[str, ...],
     overwrite: bool,
     this_node: int | None,
+    force: bool,
     key: bytes,
 ) -> int:
     """Restore a cluster from a backup: its files and databases are copied to every host by ssh.
@@ -66,6 +73,8 @@ def restore(
         chosen = cluster_restore.select_nodes(parts, this_node)
         targets = {part.node.number: LOCAL if this_node is not None else part.node.address for part in chosen}
         cluster_restore.check_hosts(chosen, targets, overwrite)
+        document = cluster_restore.read_desired_state(unpacked)
+        lacks = restored_hosts.check(chosen, targets, document, paths, has_secrets=bool(key), force=force)
         hosts = ", ".join(f"node {part.node.number} on {part.node.address}" for part in chosen)
         session.confirm(f"the cluster of {creation_time(unpacked.manifest)} is restored: {hosts}")
         cluster_restore.bring_up_to_date(unpacked)
@@ -76,9 +85,8 @@ def restore(
         rows = []
         for part in chosen:
             session.progress(f"node {part.node.number} is restored")
-            rows.append(
-                cluster_restore.install_node(part, targets[part.node.number], unpacked, overwrite, scratch)
-            )
+            row = cluster_restore.install_node(part, targets[part.node.number], unpacked, overwrite, scratch)
+            rows.append(row | {"to_do": [*lacks[part.node.number], *row["to_do"]]})
     to_do = [*replaced_disks, *cluster_restore.remaining_steps(unpacked, mapping, parts, has_key=bool(key))]
     session.clear_progress()
     session.show({"nodes": rows, "to_do": to_do}, _format_result)

@@ -145,7 +145,7 @@ def init(session: Session, /, dry_run: bool, share: str | None, **presets: Any) 
         else:
             click.echo("continuing an earlier run, with its answers", err=True)
             bootstrap.collect_reports(setup.file.nodes, session.progress)
-        bootstrap.check_all(setup, session.progress)
+        bootstrap.check_all(setup, session.progress, share_path=first_share[1] if first_share else "")
     except (ClientError, ConfigError) as error:
         if questions.has_asked:
             again = questions.command() + (f" --share {shlex.quote(share)}" if share else "")
@@ -165,7 +165,7 @@ def init(session: Session, /, dry_run: bool, share: str | None, **presets: Any) 
 
 @cluster.command("new-host", hidden=True)
 def new_host() -> None:
-    """Do one step of `cluster init`, `node add` or `node replace` on this host."""
+    """Do one step of `cluster init`, `node add`, `node replace` or a restore on this host."""
     request = json.loads(sys.stdin.buffer.read())
     click.echo(json.dumps(handle_request(request)))
 

@@ -492,9 +492,7 @@ class Ganesha(NfsServer):
     @property
     def fsal_libraries(self) -> dict[str, Path]:
         """The FSALs that are installed, by name."""
-        patterns = ("lib*/ganesha/libfsal*.so", "lib/*/ganesha/libfsal*.so", "local/lib*/ganesha/libfsal*.so")
-        found = (each for pattern in patterns for each in Path("/usr").glob(pattern))
-        return {each.stem.removeprefix("libfsal").upper(): each for each in found}
+        return installed_fsals()
 
     def write_exports(self, exports: list[Export]) -> None:
         self._resolve_names(exports)
@@ -614,3 +612,15 @@ class Ganesha(NfsServer):
         """Raise ServiceError unless it answers on D-Bus."""
         with GaneshaBus(base.COMMAND_TIMEOUT_S) as bus:
             bus.export_ids()
+
+
+def installed_fsals() -> dict[str, Path]:
+    """The libraries of this host's FSALs, by name."""
+    patterns = ("lib*/ganesha/libfsal*.so", "lib/*/ganesha/libfsal*.so", "local/lib*/ganesha/libfsal*.so")
+    found = (each for pattern in patterns for each in Path("/usr").glob(pattern))
+    return {each.stem.removeprefix("libfsal").upper(): each for each in found if each.is_file()}
+
+
+def package_of(fsal: str) -> str:
+    """The package that has an FSAL."""
+    return f"nfs-ganesha-{fsal.lower().replace('_', '-')}"

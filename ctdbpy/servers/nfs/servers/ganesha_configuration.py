@@ -296,6 +296,12 @@ class GaneshaConfiguration:
         return self._read(path, outer)
 
 
+def fsal_libraries_of(text: str) -> set[str]:
+    """The FSALs that the exports in one file need. The server itself has PSEUDO."""
+    exports = parse(expand(text, lambda _kind, _path: "")).named("export")
+    return {name for export in exports for name in _fsals(export)} - {"PSEUDO"}
+
+
 def without_port_default(text: str) -> str:
     """Remove the line that releases 0.4 and 0.5 add to ganesha.conf."""
     return re.sub(rf"{re.escape(_PORT_DEFAULT)}\r?\n?", "", text)

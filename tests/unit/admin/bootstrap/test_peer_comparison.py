@@ -3,7 +3,7 @@
 
 from __future__ import annotations
 
-from ctdbpy.admin.bootstrap.nas_needs import Offer, find_problems
+from ctdbpy.admin.bootstrap.peer_comparison import Offer, find_problems
 from ctdbpy.config.schema.mounts import mount_of
 from ctdbpy.servers.facts.published import NO_ACCOUNT
 from ctdbpy.servers.smb import accounts
@@ -15,10 +15,7 @@ def problems(file_ids=(), **users):
         directories=[],
         file_ids=list(file_ids),
         users=users,
-        modules=[],
-        has_nss_winbind=False,
         has_samba=False,
-        accounts={},
     )
     return list(find_problems(offer))
 

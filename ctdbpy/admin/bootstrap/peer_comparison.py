@@ -4,25 +4,20 @@
 from __future__ import annotations
 
 import secrets
-import shutil
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
-from ctypes.util import find_library
 from itertools import islice
-from pathlib import Path
 from typing import Final, TypedDict
 
 from ctdbpy.errors import CtdbpyError
 from ctdbpy.nas.document import Document
-from ctdbpy.nas.entries import SAMBA, WINBIND, Account, Fields, decode_changes, select
-from ctdbpy.nas.hosts import account_files
-from ctdbpy.nas.kinds.account.model import Group, User
+from ctdbpy.nas.entries import SAMBA
+from ctdbpy.nas.kinds.account.model import User
 from ctdbpy.runtime import event_scripts
 from ctdbpy.servers.facts import compare
 from ctdbpy.servers.facts.published import NO_ACCOUNT
 from ctdbpy.servers.smb import accounts, file_ids, setup
-from ctdbpy.servers.smb.installation import build_option
-from ctdbpy.servers.smb.smb_conf import MODULES, SambaConfiguration, split_list
+from ctdbpy.servers.smb.smb_conf import SambaConfiguration
 from ctdbpy.servers.storage import shared_directory
 
 _LISTED_MAX: Final = 10
@@ -32,37 +27,27 @@ class Offer(TypedDict):
     """What this node serves.
 
     directories: one for each file system, which has the marker of `token`. file_ids: mount point, algorithm
-    and value. users: see `accounts.describe_local`. modules: those of Samba's VFS. accounts: the cluster's
-    own users and groups, which the host makes when it starts.
+    and value. users: see `accounts.describe_local`.
     """
 
     token: int
     directories: list[str]
     file_ids: list[tuple[str, str, str]]
     users: dict[str, str]
-    modules: list[str]
-    has_nss_winbind: bool
     has_samba: bool
-    accounts: dict[str, Fields | None]
 
 
 @contextmanager
-def offered(document: Document, warnings: list[str], *, with_directories: bool) -> Iterator[Offer]:
+def offered(
+    document: Document, configuration: SambaConfiguration, warnings: list[str], *, with_directories: bool
+) -> Iterator[Offer]:
     """Describe this node. The markers exist during the block. Raises CtdbpyError."""
-    configuration = (
-        setup.read_configuration() if event_scripts.is_enabled(SAMBA) else SambaConfiguration.parse("")
-    )
     by_hand = [each.directory for each in configuration.shares()]
     paths = [
         # A share by hand may be meant to be local, as that of printer drivers is.
         *(each for each in by_hand if not shared_directory.mount_of(each).is_disk),
         *document.needs().directories,
     ]
-    used = {
-        e.partition(":")[0]
-        for name in configuration.sections
-        for e in split_list(configuration.text(name, MODULES))
-    }
     offer = Offer(
         token=secrets.randbits(48),
         directories=[],
@@ -70,10 +55,7 @@ def offered(document: Document, warnings: list[str], *, with_directories: bool) 
         users=accounts.describe_local(
             [name for name in accounts.samba_users(configuration) if not document.get(User, name)]
         ),
-        accounts={key: document.entries[key].wanted for key in (*document.keys(Group), *document.keys(User))},
         has_samba=event_scripts.is_enabled(SAMBA),
-        modules=sorted(used & _installed_modules()),
-        has_nss_winbind=event_scripts.is_enabled(WINBIND) and bool(find_library("nss_winbind")),
     )
     with ExitStack() as markers:
         marked: dict[str, str] = {}
@@ -99,13 +81,6 @@ def find_problems(offer: Offer) -> Iterator[str]:
     if offer["has_samba"] and (found := _own_samba_state()):
         yield f"its own Samba would lose its {found}; if that is intended, set 'clustering = yes' there"
     yield from islice(_compare_users(offer["users"]), _LISTED_MAX)
-    managed = select(Account, decode_changes(offer["accounts"])).values()
-    for account, why in islice(account_files.find_obstacles(managed), _LISTED_MAX) if managed else ():
-        yield f"it cannot get {account} with the id {account.id}: {why}; change or remove that"
-    if missing := sorted(set(offer["modules"]) - _installed_modules()):
-        yield f"install Samba's VFS modules there: {', '.join(missing)}"
-    if offer["has_nss_winbind"] and not find_library("nss_winbind"):
-        yield "install libnss-winbind there"
 
 
 def _list_file_ids(configuration: SambaConfiguration) -> list[tuple[str, str, str]]:
@@ -143,8 +118,3 @@ def _has_marker(path: str, offer: Offer) -> bool:
     with suppress(CtdbpyError, OSError):
         return shared_directory.view(path, offer["token"], "", "", "", is_strict=False)["has_marker"]
     return False
-
-
-def _installed_modules() -> set[str]:
-    found = Path(build_option("MODULESDIR"), "vfs").glob("*.so") if shutil.which("smbd") else ()
-    return {each.stem for each in found}
