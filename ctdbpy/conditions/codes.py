@@ -2472,6 +2472,31 @@ SHARE_PROGRAM_MISSING: Final = _code(
     subject="path",
     risk=Risk.POSSIBLE,
 )
+SHARE_MODULE_MISSING: Final = _code(
+    "share_module_missing",
+    _WARNING,
+    "smbd cannot serve the share {share!r}: this host lacks the VFS module {module!r}",
+    "smbd refuses that share's clients. The node's addresses leave it if another node has the module.",
+    "install the package with that module, such as samba-vfs-modules or samba-vfs-ceph",
+    subject="share",
+)
+NFS_FSAL_MISSING: Final = _code(
+    "nfs_fsal_missing",
+    _WARNING,
+    "an export needs NFS-Ganesha's FSAL {fsal}, which is not installed",
+    "A server that has loaded it earlier goes on, but loses those exports at its next start.",
+    "install {package}",
+    subject="fsal",
+    risk=Risk.PROVEN,
+)
+NFS_UNITS_NOTIFY: Final = _code(
+    "nfs_units_notify",
+    _WARNING,
+    "these units are not masked, and can tell NFS clients to reclaim their locks: {units}",
+    "Only the cluster may notify clients. A node masks the units itself unless its server was set up by hand.",
+    "run 'systemctl mask {units}' there",
+    risk=Risk.POSSIBLE,
+)
 NFS_SETTING_LOSES_LOCKS: Final = _code(
     "nfs_setting_loses_locks",
     _WARNING,

@@ -315,7 +315,7 @@ UNHEALTHY_FOR_SHARE: Final = Rule(
     purpose=Purpose.REPAIR,
     scope=Scope.NODE,
     step="It is unhealthy, and gets no further address",
-    evidence="it lacks the storage of a share, an export or a LUN, and a healthy node "
+    evidence="it cannot serve a share, an export or a LUN, and a healthy node "
     "[serves more](services.md#a-node-that-serves-less)",
     delay_s=10.0,
     end="no healthy node serves more",

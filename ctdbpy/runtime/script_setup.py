@@ -4,12 +4,14 @@
 from __future__ import annotations
 
 import shlex
+from collections.abc import Sequence
 from contextlib import ExitStack
 from pathlib import Path
 from typing import Final
 
-from ctdbpy.errors import ServiceError
+from ctdbpy.errors import CheckError, ServiceError
 from ctdbpy.runtime import commands, event_scripts, service_control
+from ctdbpy.runtime.event import Event
 from ctdbpy.runtime.node import Node
 from ctdbpy.runtime.state import Lifetime, StateFile
 
@@ -63,9 +65,29 @@ def disable(node: Node, *, script: str) -> None:
 
 def disable_units(node: Node, script: str) -> None:
     """Keep systemd from starting a script's service at boot. Raises ServiceError."""
-    units = _UNITS.get(script, ()) if service_control.is_systemd(node) else ()
-    if enabled := [unit for unit in units if _systemctl("is-enabled", unit, check=False) == "enabled"]:
-        _units_file(script).write(node, enabled)
+    if script in _UNITS and service_control.is_systemd(node):
+        _take_units(node, script, _UNITS[script])
+
+
+def keep_units_disabled(node: Node, _event: Event) -> None:
+    """Repeat `disable_units` for a unit that a package or a tool has enabled since. Raises CheckError."""
+    for script, units in _UNITS.items():
+        # An administrator may want nmbd back. The other units would race with the script at the next boot.
+        enabled = [each for each in units if each not in _NMBD and service_control.has_boot_link(each)]
+        if not (enabled and node.is_enabled(script) and _units_file(script).exists(node)):
+            continue
+        try:
+            _take_units(node, script, enabled)
+        except ServiceError as error:
+            raise CheckError(str(error)) from None
+        node.warnings.append(f"disabled {' and '.join(enabled)} at boot: {script} starts that server")
+
+
+def _take_units(node: Node, script: str, units: Sequence[str]) -> None:
+    enabled = [unit for unit in units if _systemctl("is-enabled", unit, check=False) == "enabled"]
+    # Also an empty list, which says that the script has taken the service over.
+    _units_file(script).write(node, list(dict.fromkeys([*(_units_file(script).read(node) or ()), *enabled])))
+    if enabled:
         _change_links("disable", enabled)
     for unit in enabled:
         if unit in _NMBD and not node.is_enabled("48.netbios"):
@@ -121,7 +143,7 @@ def _units_file(script: str) -> StateFile[list[str]]:
 def _enable_units(node: Node, units_file: StateFile[list[str]]) -> None:
     if units := units_file.read(node):
         _change_links("enable", units)
-        units_file.delete(node)
+    units_file.delete(node)
 
 
 def _change_links(verb: str, units: list[str]) -> None:

@@ -351,7 +351,7 @@ def unit_of(daemon: Daemon) -> str:
 
     If none is, the first one, so that systemd reports it.
     """
-    return next(filter(_is_installed, daemon.units), daemon.units[0])
+    return next(filter(is_installed, daemon.units), daemon.units[0])
 
 
 def is_masked(unit: str) -> bool:
@@ -359,12 +359,13 @@ def is_masked(unit: str) -> bool:
     return any(os.path.realpath(f"{each}/{unit}.service") == os.devnull for each in _UNIT_DIRECTORIES)
 
 
-def starts_at_boot(unit: str) -> bool:
-    """Whether a service is enabled in the usual way. This starts no program."""
+def has_boot_link(unit: str) -> bool:
+    """Whether a service is enabled in the usual way. Unlike `starts_at_boot`, this starts no program."""
     return os.path.lexists(f"{_UNIT_DIRECTORIES[0]}/multi-user.target.wants/{unit}.service")
 
 
-def _is_installed(unit: str) -> bool:
+def is_installed(unit: str) -> bool:
+    """Whether the host has a file for a service."""
     return any(os.path.exists(f"{directory}/{unit}.service") for directory in _UNIT_DIRECTORIES)
 
 

@@ -17,6 +17,13 @@ else:
 
 NODE_SERVICE: Final = Service("node", lambda: node_events.run)
 FUNCTIONS_SERVICE: Final = Service("functions", lambda: functions.run)
+UNITS_SERVICE: Final = Service(
+    "units",
+    lambda: script_setup.keep_units_disabled,
+    tolerates_check_errors=True,
+    node_events=("monitor",),
+    order=90,
+)
 
 #: Its argument is the server's script.
 RESTART_SERVER: Final = Job("service-ended", lambda: supervisor.run_exit_event, timeout_s=300)

@@ -35,15 +35,20 @@ class Result:
         document: What the node has tried to apply.
         conditions: For the status, until the next run.
         is_complete: No further run is needed until something changes.
+        refused: By key, why this node's servers do not accept an entry.
     """
 
     document: DesiredState
     conditions: list[Condition]
     is_complete: bool
+    refused: dict[str, str]
 
 
-def start(host: Host, document: DesiredState, *, is_fallback: bool = False) -> None:
-    """Do what has to precede the servers. Raises CtdbpyError and OSError to have `startup` retried."""
+def start(host: Host, document: DesiredState, *, is_fallback: bool = False) -> dict[str, str]:
+    """Do what has to precede the servers. Raises CtdbpyError and OSError to have `startup` retried.
+
+    Returns why this node refuses entries, by key.
+    """
     run = Run(host, document.prepared(), is_starting=True, is_fallback=is_fallback)
     for _scope, stage in _stages():
         stage(run)
@@ -52,6 +57,7 @@ def start(host: Host, document: DesiredState, *, is_fallback: bool = False) -> N
     for value in run.document.values(Switch):
         if value.IS_BASIS and value.key in run.refused:
             raise ServiceError(codes.NOT_APPLIED(what=value, error=run.refused[value.key]))
+    return run.refused
 
 
 def reconcile(host: Host, *, has_started: bool) -> Result:
@@ -69,7 +75,7 @@ def reconcile(host: Host, *, has_started: bool) -> Result:
     problems = [codes.RECONCILE_FAILED(error=error) for error in errors.values()]
     lasting = _lasting_refusals(run)
     is_complete = not (errors or lasting or host.cluster.read().under_way())
-    return Result(run.document, problems + run.conditions + lasting[:_REPORTED_MAX], is_complete)
+    return Result(run.document, problems + run.conditions + lasting[:_REPORTED_MAX], is_complete, run.refused)
 
 
 def prepare(host: Host, document: DesiredState, *, has_started: bool) -> bool:

@@ -8,11 +8,14 @@ from ctdbpy.conditions.condition import Condition
 from ctdbpy.errors import CheckError, ServiceError
 from ctdbpy.nas import previous_versions, store
 from ctdbpy.nas.adoption import give_back
+from ctdbpy.nas.core.state import DesiredState
 from ctdbpy.nas.domain import completion
 from ctdbpy.nas.hosts.local import local_host
 from ctdbpy.nas.kinds.export.kind import hand_over
+from ctdbpy.nas.kinds.target.model import Target
 from ctdbpy.nas.reconciling import convergence
 from ctdbpy.runtime.node import Node
+from ctdbpy.servers.iscsi import refused_targets
 
 
 def start(node: Node) -> None:
@@ -30,7 +33,8 @@ def start(node: Node) -> None:
         is_fallback = True
         node.warnings.append(f"{error}; this node starts with what it has applied last")
     with local_host(node, is_starting=True) as host:
-        convergence.start(host, document, is_fallback=is_fallback)
+        refused = convergence.start(host, document, is_fallback=is_fallback)
+    _hand_over_refusals(node, document, refused)
 
     enabled = sorted(set(enabled_scripts(node)) - set(before))
     if enabled:
@@ -47,6 +51,7 @@ def apply_and_report(node: Node, conditions: list[Condition], *, has_started: bo
     with local_host(node) as host:
         result = convergence.reconcile(host, has_started=has_started)
     conditions += result.conditions
+    _hand_over_refusals(node, result.document, result.refused)
 
     with_schedules = {each.script for each in result.document.with_directories() if each.snapshots}
     previous_versions.follow(node, is_needed=any(map(node.is_enabled, with_schedules)))
@@ -64,3 +69,9 @@ def enabled_scripts(node: Node) -> list[str]:
     """The names of the event scripts that the daemon runs."""
     names = (each.stem for each in (node.base / "events" / "legacy").glob("*.script"))
     return sorted(filter(node.is_enabled, names))
+
+
+def _hand_over_refusals(node: Node, document: DesiredState, refused: dict[str, str]) -> None:
+    """70.iscsi never sees a target that the reconciler refuses, but has to know that the node lacks it."""
+    targets = [each for each in document.values(Target) if each.key in refused]
+    refused_targets.store(node, {each.name: refused[each.key] for each in targets})

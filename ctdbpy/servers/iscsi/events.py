@@ -147,7 +147,7 @@ def _on_mounts_changed(node: Node) -> None:
 
 def _monitor(node: Node) -> None:
     # Imported here, because it would delay the events of a failover.
-    from ctdbpy.servers.iscsi import lun_storage
+    from ctdbpy.servers.iscsi import lun_storage, refused_targets
 
     directory = _directory(node)
     declared = supervisor_client.read_declaration(directory)
@@ -165,6 +165,7 @@ def _monitor(node: Node) -> None:
     served = IscsiConfig.from_json(declared) if declared else IscsiConfig(())
     files = _files(served)
     faults = lun_storage.check(node, files, directory)
+    refused_targets.check(node, [each.name for each in served.targets])
     if not declared:
         return  # Nothing is served before `startup` or the next `ipreallocated`.
     unfit = _find_unfit(files, faults)

@@ -29,7 +29,10 @@ def run(node: Node, event: Event) -> None:
     match event.name:
         case "check":
             # Sent by `ctdbctl config check`, not by a daemon.
+            from ctdbpy.servers.nfs import setup
+
             server = configured_server(node)
+            node.conditions.extend(setup.find_risks(server))
             node.output.extend(_option_warnings(node, server))
             node.conditions.extend(server.configuration_warnings())
             if isinstance(server, Ganesha):
@@ -63,8 +66,10 @@ def run(node: Node, event: Event) -> None:
 
 def _start(node: Node, server: NfsServer) -> None:
     # Imported here, because it would delay the events of a failover.
-    from ctdbpy.servers.nfs import kerberos, managed_exports
+    from ctdbpy.servers.nfs import kerberos, managed_exports, setup
 
+    with tolerate_check_errors(node):
+        setup.keep_units_masked(server)
     _remove_disabled_forwarding(node, server)
     rpc_checks.reset_counters(node)
     node.warnings.extend(_option_warnings(node, server))
@@ -138,7 +143,7 @@ def _supervised(node: Node) -> supervisor.SupervisedService | None:
 
 
 def _monitor(node: Node, server: NfsServer) -> None:
-    from ctdbpy.servers.nfs import kerberos, managed_exports
+    from ctdbpy.servers.nfs import kerberos, managed_exports, setup
 
     file_server = file_server_of(server)
 
@@ -149,6 +154,8 @@ def _monitor(node: Node, server: NfsServer) -> None:
         return is_checked
 
     _check_handover(node)
+    with tolerate_check_errors(node):
+        setup.keep_units_masked(server)
     # Before the checks, so that an export that was removed cannot fail them.
     if not managed_exports.is_applying(node):
         managed_exports.write_file(node, server)
@@ -176,8 +183,7 @@ def _monitor(node: Node, server: NfsServer) -> None:
     )
     with tolerate_check_errors(node):
         server.check_grace()
-    if not managed_exports.is_applying(node):
-        managed_exports.monitor(node, server)
+    managed_exports.monitor(node, server)
     kerberos.check(server)
     _remove_disabled_forwarding(node, server)
 

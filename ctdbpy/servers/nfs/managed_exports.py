@@ -30,7 +30,7 @@ from ctdbpy.servers.nfs.servers.ganesha import Ganesha
 from ctdbpy.servers.nfs.servers.kernel import KernelServer
 from ctdbpy.servers.nfs.servers.selection import configured_server
 from ctdbpy.servers.smb.domain_state import GROUPS_CHANGED_S
-from ctdbpy.servers.storage import mount_guard
+from ctdbpy.servers.storage import availability, mount_guard
 
 SCRIPT: Final = "60.nfs"
 #: Such a server may have clients with locks, or listen at ports that are not forwarded.
@@ -150,9 +150,16 @@ def withdraw(node: Node, server: NfsServer) -> None:
 
 
 def monitor(node: Node, server: NfsServer) -> None:
-    """Apply the exports, and report dangerous settings. Neither moves an address: the server still works."""
+    """Apply the exports, and report dangerous settings. Raises ServiceError if a peer serves more exports."""
+    is_first = not _REFUSED.exists(node)
+    # The first check decides whether the node gets addresses, so it waits for the other process.
+    if is_applying(node) and not is_first:
+        _compare_with_peers(node, _REFUSED.read(node) or {})
+        return
+    refused: dict[str, str] = {}
     try:
-        for path, reason in _apply(node, server).items():
+        refused = _apply(node, server)
+        for path, reason in refused.items():
             node.conditions.append(codes.EXPORT_REFUSED(path=path, error=reason))
         follow_accounts(node)
         if isinstance(server, Ganesha):
@@ -162,6 +169,18 @@ def monitor(node: Node, server: NfsServer) -> None:
             node.conditions.extend(ganesha_acls.check(server, exports))
     except (CtdbpyError, OSError) as error:
         node.conditions.append(codes.EXPORTS_NOT_APPLIED(error=error))
+        if is_first and not refused:
+            return
+    # A server that has served and now restarts is a matter for the checks of its RPC services.
+    _compare_with_peers(node, refused if is_first else _REFUSED.read(node) or {})
+
+
+def _compare_with_peers(node: Node, refused: dict[str, str]) -> None:
+    paths = [each["path"] for each in _WANTED.read(node) or ()]
+    reasons = {
+        path: codes.EXPORT_REFUSED(path=path, error=refused[path]) for path in paths if path in refused
+    }
+    availability.check_refused(node, availability.EXPORTS, paths, reasons)
 
 
 def _apply(node: Node, server: NfsServer) -> dict[str, str]:

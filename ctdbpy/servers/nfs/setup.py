@@ -7,14 +7,19 @@ docs/reference/nfs.md explains each setting.
 from __future__ import annotations
 
 import re
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
+from ctdbpy.conditions import codes
+from ctdbpy.conditions.condition import Condition
+from ctdbpy.errors import CheckError, ServiceError
 from ctdbpy.host.files.atomic import replace_file, rewrite_file
 from ctdbpy.runtime import commands, service_control
 from ctdbpy.runtime.node import Node
 from ctdbpy.servers.nfs.servers.base import NfsServer, read_optional, write_if_changed
-from ctdbpy.servers.nfs.servers.ganesha import Ganesha
+from ctdbpy.servers.nfs.servers.ganesha import Ganesha, package_of
+from ctdbpy.servers.nfs.servers.ganesha_configuration import fsal_libraries_of
 from ctdbpy.servers.nfs.servers.ganesha_risks import WITHOUT_NFSACL
 from ctdbpy.servers.nfs.servers.kernel import KernelServer
 from ctdbpy.servers.nfs.servers.selection import configured_server
@@ -72,14 +77,7 @@ def is_new(server: NfsServer) -> bool:
 
 def is_ours_to_start(server: NfsServer) -> bool:
     """Whether this is a server out of service that `configure_if_new` will configure, or has."""
-    if isinstance(server, KernelServer) and (server.etc / _KERNEL_FILE).exists():
-        return not server.node.is_enabled("60.nfs")
-    return is_new(server) or (
-        isinstance(server, Ganesha)
-        and not server.node.is_enabled("60.nfs")
-        and server.config_file.exists()
-        and _MARKER.encode() in server.config_file.read_bytes()
-    )
+    return is_new(server) or (_has_our_settings(server) and not server.node.is_enabled("60.nfs"))
 
 
 def keeps_unknown_users(server: Ganesha, *, is_new: bool) -> bool:
@@ -90,20 +88,66 @@ def keeps_unknown_users(server: Ganesha, *, is_new: bool) -> bool:
 def configure_if_new(node: Node, *, has_old_clients: bool) -> None:
     """Configure such a server, and rpc.statd. Raises ServiceError and OSError.
 
-    A node that was added later has another node's files already, and only has to mask the units.
     has_old_clients: an export comes from an earlier release, so its clients may use any version of NFS.
     """
     server = configured_server(node)
-    if isinstance(server, KernelServer) and is_ours_to_start(server):
-        _configure_kernel(server, keeps_v4=has_old_clients)
-    if not (isinstance(server, Ganesha) and is_ours_to_start(server)):
-        return
-    is_systemd = service_control.is_systemd(server.node)
-    if is_systemd:
-        _run("systemctl", "mask", *NOTIFYING_UNITS)
     if not is_new(server):
         return
-    if is_systemd:
+    _mask(_unmasked_units(server))
+    if isinstance(server, KernelServer):
+        text = _KERNEL_SETTINGS.format(marker=_MARKER, server=server)
+        write_if_changed(server.etc / _KERNEL_FILE, text if has_old_clients else text + _WITHOUT_V4)
+    elif isinstance(server, Ganesha):
+        _configure_ganesha(server)
+
+
+def keep_units_masked(server: NfsServer) -> None:
+    """Mask the units that go with our settings. Raises CheckError.
+
+    A host that was added or restored has those settings as files, but its units are as they were installed.
+    """
+    try:
+        units = _unmasked_units(server)
+        if units and _has_our_settings(server):
+            _mask(units)
+            server.node.warnings.append(f"masked {' and '.join(units)}: only the cluster may notify clients")
+    except ServiceError as error:
+        raise CheckError(str(error)) from None
+
+
+def find_risks(server: NfsServer) -> Iterator[Condition]:
+    """What the host lacks for this server, and cannot set up by itself. Raises ServiceError."""
+    units = list(filter(service_control.is_installed, _unmasked_units(server)))
+    if units and not _has_our_settings(server):
+        yield codes.NFS_UNITS_NOTIFY(units=" ".join(units))
+    if isinstance(server, Ganesha):
+        needed = fsal_libraries_of(server.configuration().text)
+        installed = server.fsal_libraries
+        # A server that was built from source may have its libraries anywhere.
+        for fsal in sorted(needed - installed.keys()) if installed else ():
+            yield codes.NFS_FSAL_MISSING(fsal=fsal, package=package_of(fsal))
+
+
+def _has_our_settings(server: NfsServer) -> bool:
+    if isinstance(server, Ganesha):
+        return server.config_file.exists() and _MARKER.encode() in server.config_file.read_bytes()
+    return isinstance(server, KernelServer) and (server.etc / _KERNEL_FILE).exists()
+
+
+def _unmasked_units(server: NfsServer) -> list[str]:
+    if not service_control.is_systemd(server.node):
+        return []
+    units = NOTIFYING_UNITS if isinstance(server, Ganesha) else NOTIFYING_UNITS[:1]
+    return [unit for unit in units if not service_control.is_masked(unit)]
+
+
+def _mask(units: list[str]) -> None:
+    if units:
+        _run("systemctl", "mask", *units)
+
+
+def _configure_ganesha(server: Ganesha) -> None:
+    if service_control.is_systemd(server.node):
         _run("nfsconf", "--set", "statd", "port", str(server.status_port))
         _run("nfsconf", "--set", "statd", "ha-callout", str(server.node.base / "statd-callout"))
         options = Path(
@@ -119,14 +163,6 @@ def configure_if_new(node: Node, *, has_old_clients: bool) -> None:
         marker=_MARKER, lock_port=server.lock_port, newer=newer, expiry=_EXPIRY if newer else ""
     )
     rewrite_file(server.config_file.resolve(), server.config_file.read_bytes() + text.encode())
-
-
-def _configure_kernel(server: KernelServer, *, keeps_v4: bool) -> None:
-    if service_control.is_systemd(server.node):
-        _run("systemctl", "mask", "rpc-statd-notify")
-    if is_new(server):
-        text = _KERNEL_SETTINGS.format(marker=_MARKER, server=server)
-        write_if_changed(server.etc / _KERNEL_FILE, text if keeps_v4 else text + _WITHOUT_V4)
 
 
 def _run(*argv: str) -> None:

@@ -36,7 +36,7 @@ from ctdbpy.servers.smb import (
 )
 from ctdbpy.servers.smb.share_gate import ShareGate
 from ctdbpy.servers.smb.smb_conf import PERSISTENT, SambaConfiguration
-from ctdbpy.servers.storage import closing, mount_guard, mount_watcher, shares
+from ctdbpy.servers.storage import availability, closing, mount_guard, mount_watcher, shares
 from ctdbpy.servers.storage.file_server import FileServer
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.controls import Control
@@ -336,7 +336,29 @@ def _check_shares(
         elif quotas := stored_needs.read(node).quotas:
             shares.check_quotas(node, file_server, list(quotas))
     with checks.tolerate_check_errors(node):
+        _check_modules(node, configuration)
+    with checks.tolerate_check_errors(node):
         agreement.check(node, configuration, has_storage=has_storage)
+
+
+def _check_modules(node: Node, configuration: SambaConfiguration) -> None:
+    """smbd refuses the clients of a share whose VFS module it cannot load. A peer may have that module."""
+    names = [name for name in configuration.sections if name != "global"]
+    missing: list[str] = []
+    if modules := configuration.modules():
+        try:
+            installation.recall(node)
+            missing = installation.missing_modules(modules)
+        except ServiceError as error:
+            raise CheckError(str(error)) from None
+    refused = {}
+    for name in names if missing else ():
+        lacking = [each for each in configuration.modules_of(name) if each.partition(":")[0] in missing]
+        if lacking and configuration.value(name, "available") != "no":
+            refused[name] = codes.SHARE_MODULE_MISSING(share=name, module=lacking[0])
+    if refused:
+        node.conditions.append(refused[min(refused)])
+    availability.check_refused(node, availability.SHARES, names, refused)
 
 
 def _check_host_name() -> list[Condition]:

@@ -44,6 +44,10 @@ _TIMEOUT_S: Final = 4.0
 _MEASURED_MAX: Final = 50
 _NAMED_MAX: Final = 5
 _READ, _WRITE = "read", "write"
+#: These count as services of their own for `check_refused`. Their "paths" are only names.
+SHARES, EXPORTS, TARGETS = "shares", "exports", "targets"
+_REFUSABLE: Final = {SHARES: "50.samba", EXPORTS: "60.nfs", TARGETS: "70.iscsi"}
+_SCRIPTS: Final = mount_watcher.SCRIPTS | _REFUSABLE
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,6 +105,16 @@ def check(
     if standing.is_due:
         node.warnings.append(f"node {standing.better[0]} serves all that this node does, and more")
         raise ServiceError(all_faults[min(gained or all_faults)].reason)
+
+
+def check_refused(node: Node, kind: str, served: Collection[str], refused: Mapping[str, Condition]) -> None:
+    """Like `check`, for what a server cannot serve although its storage works, as without a library or key.
+
+    kind: SHARES, EXPORTS or TARGETS. served, refused: by their names.
+    """
+    # Under ctdbd, a peer that publishes nothing may refuse the same.
+    faults = {name: Fault(reason, may_be_intended=True) for name, reason in refused.items()}
+    check(node, kind, {*served, *refused}, {}, faults)
 
 
 def on_mounts_changed(
@@ -162,7 +176,7 @@ def _save_unmounted(node: Node, service: str, unmounted: Mapping[str, Condition]
 
 
 def _enabled_services(node: Node) -> list[str]:
-    return [service for service, script in mount_watcher.SCRIPTS.items() if node.is_enabled(script)]
+    return [service for service, script in _SCRIPTS.items() if node.is_enabled(script)]
 
 
 def _read_standing(node: Node, service: str) -> _Standing:
@@ -197,6 +211,10 @@ def _failed_probes(by_service: Mapping[str, Mapping[str, Fault]]) -> set[str]:
 
 def _path_of(probe: str) -> str:
     return probe.split(" ", 2)[2]
+
+
+def _has_path(probe: str) -> bool:
+    return probe.partition(" ")[0] not in _REFUSABLE
 
 
 def _is_local(path: str) -> bool:
@@ -240,7 +258,7 @@ def _compare(
     except CheckError:
         # With a full disk, the delay would begin again at each check.
         standing = _advance(last, better, 0.0, is_proven=bool(gains))
-    if standing.better and not standing.is_due:
+    if standing.better and not standing.is_due and service not in _REFUSABLE:
         mount_watcher.repeat_soon(node, service)
     return standing, {_path_of(probe) for each in gains.values() for probe in each}
 
@@ -287,7 +305,8 @@ def _survey(
         profiles = profiles_of(connection)
         published = [pnn for pnn in healthy if pnn not in profiles]
         # A node that serves nothing must not take the addresses of one that is unhealthy for another reason.
-        serves_nothing = all(_is_local(_path_of(each)) for each in _own_probes(node) - own_failed)
+        passed = filter(_has_path, _own_probes(node) - own_failed)
+        serves_nothing = service not in _REFUSABLE and all(_is_local(_path_of(each)) for each in passed)
         ignored = NodeFlag.UNHEALTHY if serves_nothing else NodeFlag(0)
         rivals = [each.pnn for each in nodes if not each.flags & ~ignored and each.pnn != connection.pnn]
         rivals += _sharing_our_faults(nodes, profiles, connection.pnn, service, besides=rivals)
@@ -311,7 +330,7 @@ def _sharing_our_faults(
     """The nodes that are unhealthy only for scripts that fail here, too, and not for that of this service."""
     if pnn not in profiles:
         return []
-    shared = profiles[pnn].faults.failed - {mount_watcher.SCRIPTS[service]}
+    shared = profiles[pnn].faults.failed - {_SCRIPTS[service]}
     found = []
     for node in nodes:
         if node.flags == NodeFlag.UNHEALTHY and node.pnn in profiles and node.pnn not in (pnn, *besides):
@@ -326,7 +345,7 @@ def _ask(connection: Connection, pnns: list[int], probes: set[str]) -> dict[int,
     if not (pnns and probes):
         return {}
     directories = {}
-    for probe in probes:
+    for probe in filter(_has_path, probes):
         is_file = probe.startswith("iscsi ")
         directories[probe] = os.path.dirname(_path_of(probe)) if is_file else _path_of(probe)
     paths = sorted(set(directories.values()))[:_MEASURED_MAX]
@@ -340,6 +359,8 @@ def _ask(connection: Connection, pnns: list[int], probes: set[str]) -> dict[int,
         spaces = dict(zip(paths, answer, strict=True))
         # A node of an older release lists nothing. It is healthy only while it lacks nothing.
         failed = peers[pnn] = set(listed.get(pnn, ()))
+        if pnn not in listed:
+            failed.update(probes - directories.keys())
         for probe, directory in directories.items():
             if not _passes(probe, spaces.get(directory), has_listed=pnn in listed):
                 failed.add(probe)
