@@ -2240,6 +2240,15 @@ FILES_NOT_LOADED: Final = _code(
     "node {node}: its files differ from what it runs with: {changes}",
     "The node's files were edited, and it has not loaded them.",
 )
+RESTART_PENDING: Final = _code(
+    "restart_pending",
+    _WARNING,
+    "a change of {settings} waits for a restart",
+    "The node's files have a new value, and its daemon still runs with the old one.",
+    "drain each such node in turn, restart its ctdbpyd, and resume it; for another cluster lock, port or "
+    "transport, restart all nodes together",
+    risk=Risk.POSSIBLE,
+)
 SETTINGS_DIFFER: Final = _code(
     "settings_differ",
     _ERROR,
@@ -2493,7 +2502,7 @@ NFS_UNITS_NOTIFY: Final = _code(
     "nfs_units_notify",
     _WARNING,
     "these units are not masked, and can tell NFS clients to reclaim their locks: {units}",
-    "Only the cluster may notify clients. A node masks the units itself unless its server was set up by hand.",
+    "Only the cluster may notify clients. A node masks them itself unless its server was set up by hand.",
     "run 'systemctl mask {units}' there",
     risk=Risk.POSSIBLE,
 )

@@ -32,6 +32,10 @@ FILES: Final = "configuration"
 _LOCK: Final = "[cluster] cluster lock"
 QUORUM: Final = "[cluster] quorum"
 ARBITER: Final = "[cluster] arbiter"
+LOG_LEVEL: Final = "[logging] log level"
+#: Tunables that are only read when a database is opened.
+READ_AT_OPEN: Final = frozenset({f"{TUNABLE}DatabaseHashSize"})
+_LINK_SECURITY: Final = "[cluster] link security"
 _PORT: Final = "[cluster] port"
 #: Settings without a fact of their own, because another fact includes them.
 _COVERED_ELSEWHERE: Final = ("cluster_lock", "recovery_lock", "quorum", "port", "nodes_list", "node_address")
@@ -101,6 +105,15 @@ def format_setting(settings: Settings, field: str) -> str:
             return _LEVELS.get(value, str(value))
         case _:
             return str(value)
+
+
+def needs_restart(name: str) -> bool:
+    """Whether a daemon uses a new value of this fact only after a restart."""
+    if name in READ_AT_OPEN:
+        return True
+    if name in (LOG_LEVEL, _LINK_SECURITY, FILES, QUORUM, ARBITER):
+        return False
+    return not name.startswith((NODE, ADDRESS, HOME, TUNABLE, SERVICE, FENCE, IGNORED))
 
 
 def is_shared(name: str) -> bool:

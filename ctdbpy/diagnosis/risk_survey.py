@@ -19,6 +19,7 @@ from ctdbpy.conditions.condition import Condition
 from ctdbpy.config.paths import Paths
 from ctdbpy.diagnosis import risks
 from ctdbpy.diagnosis.configuration.check import check_configuration
+from ctdbpy.diagnosis.configuration.comparison import find_pending_restart
 from ctdbpy.diagnosis.subject import EXCHANGE_RISKS, FIND_RISKS
 from ctdbpy.errors import CtdbpyError
 from ctdbpy.nas import store
@@ -91,6 +92,7 @@ def _find(node: Node, connection: Connection) -> list[Condition]:
         found += default_acls.find_risks(node, [each.path for each in exports])
         found += file_handles.find_risks(node, connection)
         found += _find_expiring(connection)
+        found += find_pending_restart(connection)
     except CtdbpyError as error:
         return [codes.CHECK_FAILED(error=error)]
     return found

@@ -115,15 +115,18 @@ def _describe_smb(node: Node) -> tuple[list[Row], list[int]]:
 
 def _describe_nfs(node: Node) -> tuple[list[Row], list[int]]:
     """The exports in the server's files, by the paths that clients mount, and its port."""
+    from ctdbpy.servers.nfs import managed_exports
     from ctdbpy.servers.nfs.servers.selection import configured_server
 
     rows = {}
     with script_options(node, "60.nfs") as nfs_node:
         server = configured_server(nfs_node)
+        managed = managed_exports.directories_by_id(nfs_node)
         for export in server.all_exports():
-            path = export["path"]
+            # With the FSAL CEPH or GLUSTER, the server's file has the path inside that file system.
+            path = managed.get(export["export_id"], export["path"])
             name = export.get("pseudo", path)
-            directory = path if export["is_mounted"] else ""
+            directory = path if export["is_mounted"] or export["export_id"] in managed else ""
             rows[name] = Row(protocol="NFS", share=name, path=path, directory=directory)
         return list(rows.values()), [server.profile().port]
 

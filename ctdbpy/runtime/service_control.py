@@ -351,7 +351,7 @@ def unit_of(daemon: Daemon) -> str:
 
     If none is, the first one, so that systemd reports it.
     """
-    return next(filter(is_installed, daemon.units), daemon.units[0])
+    return next(filter(_is_installed, daemon.units), daemon.units[0])
 
 
 def is_masked(unit: str) -> bool:
@@ -364,8 +364,7 @@ def has_boot_link(unit: str) -> bool:
     return os.path.lexists(f"{_UNIT_DIRECTORIES[0]}/multi-user.target.wants/{unit}.service")
 
 
-def is_installed(unit: str) -> bool:
-    """Whether the host has a file for a service."""
+def _is_installed(unit: str) -> bool:
     return any(os.path.exists(f"{directory}/{unit}.service") for directory in _UNIT_DIRECTORIES)
 
 

@@ -28,6 +28,7 @@ HOW_TOS = (
 TWO_NODES = "Two nodes and an arbiter"
 PAGES = ("start/first-cluster.md", *(f"how-to/{name}.md" for name in HOW_TOS))
 SAN, CEPH_FUSE, FENCING = "how-to/san.md", "how-to/ceph-fuse.md", "how-to/fencing.md"
+NODES = "how-to/nodes.md"
 CHANGE_OVER = "Change to the kernel's client"
 
 

@@ -18,6 +18,7 @@ from tests.cluster import controllers, manual
 from tests.cluster.manual_hosts import (
     CEPH_FUSE,
     FENCING,
+    NODES,
     PAGES,
     SAN,
     TWO_NODES,
@@ -92,6 +93,53 @@ def test_a_reader_fences_a_node_by_the_drill() -> None:
         assert n2.pid != first_boot
 
 
+@pytest.mark.long
+@pytest.mark.timeout(3600)
+def test_a_reader_replaces_a_dead_node_with_one_command_and_adds_another():
+    set_up = [*steps_for("CephFS", PAGES[:1]), *steps_for("CephFS", ("how-to/nfs.md",))[:3]]
+    add, replace_in_place, replace_elsewhere = manual.read_steps(NODES)
+    with new_hosts("CephFS", "4.25", domain=False) as lab:
+        for step in set_up:
+            manual.follow(lab, step)
+        n0, _n1, n2 = lab.nodes
+
+        def prepare(host):
+            host.shell("mkdir -p .ssh; cat >>.ssh/authorized_keys", stdin=n0.shell("cat .ssh/id_ed25519.pub"))
+            host.shell("sed -i 's/ winbind//' /etc/nsswitch.conf")
+            n0.wait_for(
+                f"scp -pq -o StrictHostKeyChecking=accept-new /etc/ceph/ceph.* {host.private}:/etc/ceph"
+            )
+            (mount,) = (step for step in set_up if "/etc/fstab" in step.script)
+            host.shell(mount.script)
+
+        def check_serves(host):
+            address = booted.ADDRESSES[0]
+            host.wait_for(f"ctdbctl ip move {address} $(ctdb pnn) --now; ip address | grep -w {address}")
+            lab.client.wait_for(f"smbclient //{address}/docs -U clerk%{PASSWORD} -c 'get hello /dev/null'")
+            lab.client.wait_for(f"timeout 20 nfs-ls 'nfs://{address}/clusterfs/builds?uid=2000'")
+            assert host.run("systemctl is-enabled nfs-ganesha-lock").stdout == "masked\n"
+
+        lab.reinstall(n2)
+        prepare(n2)
+        n2.shell("mv /usr/lib/*/ganesha/libfsalceph.so /etc/ceph/ceph.client.ctdbpy.keyring /root")
+        n0.wait_for("ctdb nodestatus 2 | grep DISCONNECTED")
+        said = n0.run("ctdbctl node replace n2 --yes").stderr
+        assert "install nfs-ganesha-ceph there" in said
+        assert "cannot connect to Ceph as 'client.ctdbpy'" in said
+        n2.shell("mv libfsalceph.so /usr/lib/*/ganesha; mv ceph.client.ctdbpy.keyring /etc/ceph")
+        manual.follow(lab, replace_in_place)
+        check_serves(n2)
+
+        lab.power_off(n2)
+        n3, n4 = lab.add_node(), lab.add_node()
+        n0.wait_for("ctdb nodestatus 2 | grep DISCONNECTED")
+        for host, step in ((n4, replace_elsewhere), (n3, add)):
+            prepare(host)
+            manual.follow(lab, step)
+            check_serves(host)
+        n0.wait_for("ctdb nodestatus all")
+
+
 @contextmanager
 def hosts_with_kernels(steps: list[manual.Step], nodes: int, *, ceph: bool) -> Iterator[booted.BootedLab]:
     image = booted.image("4.22", packages=["udev", "kmod", *CephFs.packages, *manual.packages(steps)])
@@ -149,7 +197,7 @@ def test_a_reader_gets_two_servers_on_a_san_and_one_serves_alone(file_system: st
         n1.wait_for("ctdb nodestatus all", timeout_s=600)
 
 
-@pytest.mark.parametrize("page", [*PAGES, SAN, CEPH_FUSE, FENCING])
+@pytest.mark.parametrize("page", [*PAGES, SAN, CEPH_FUSE, FENCING, NODES])
 def test_each_output_of_a_page_is_compared(page: str) -> None:
     shown = [step for step in manual.read_steps(page) if step.output]
     assert len(shown) == (manual.DOCS / page).read_text(encoding="utf-8").count("```text")

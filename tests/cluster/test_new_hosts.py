@@ -1,16 +1,22 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Hosts become nodes while other nodes are off, or gone for good."""
+"""Hosts become nodes only if they fit, also while other nodes are off or gone for good."""
 
 from __future__ import annotations
 
 import json
+from contextlib import closing
+from pathlib import Path
 
 import pytest
 
-from ctdbpy.lab.bed import Bed
+from ctdbpy.lab import clock
+from ctdbpy.lab.bed import EXPORT, INITIATOR, LUN_FILE, TARGET, UID, Bed
 from ctdbpy.lab.services import PASSWORD
 
 pytestmark = [pytest.mark.release, pytest.mark.timeout(900)]
+
+FSAL, MODULE = "/usr/lib/*/ganesha/libfsalvfs.so", "/usr/lib/*/samba/vfs/acl_xattr.so"
+SECRET = "/etc/mail.chap"
 
 
 def add_share(bed):
@@ -78,3 +84,99 @@ def test_a_node_is_added_while_another_is_off():
         lab.wait_for("n0", "ctdbctl config apply --yes")
         lab.wait_for("n0", "ctdbctl status --check")
         wait_served(bed)
+
+
+def hide(bed, host, pattern):
+    """Make a file of a package unusable on one host."""
+    bed.lab.shell(host, f"mount --bind /dev/null {pattern}")
+
+
+def wait_nfs(bed):
+    for address in bed.addresses:
+        bed.lab.wait_for("c0", f"timeout 20 nfs-ls 'nfs://{address}{EXPORT}?uid={UID}'")
+
+
+def test_a_host_is_refused_for_all_that_it_lacks():
+    with Bed(2, ["nfs", "iscsi"], spares=1) as bed:
+        lab = bed.lab
+        add_share(bed)
+        for pattern in (FSAL, MODULE, "/usr/sbin/tgtd"):
+            hide(bed, "n2", pattern)
+        lose(bed, "n1")
+        address = lab.address("n2", "private")
+        for line in (f"node replace n1 --address {address}", f"node add {address} --skip-unreachable"):
+            said = bed.ctl(f"{line} --yes", check=False)
+            assert "install nfs-ganesha-vfs, tgt there" in said
+            assert "VFS modules there: acl_xattr" in said
+        lab.shell("n2", f"test ! -e /etc/ctdbpy/cluster.yaml; umount {FSAL} {MODULE} /usr/sbin/tgtd")
+        bed.ctl(f"node replace n1 --address {address} --yes")
+        bed.ctl(f"ip move {bed.addresses[0]} 2 --now")
+        wait_served(bed)
+        wait_nfs(bed)
+
+
+def test_a_node_that_serves_less_takes_no_address(tmp_path):
+    with Bed(2, ["nfs"]) as bed:
+        lab = bed.lab
+        add_share(bed)
+        bed.on_all_nodes(lambda host: lab.shell(host, f"umask 077; echo Chap-word-mail >{SECRET}"))
+        portal = f"--address {bed.addresses[1]} --initiator {INITIATOR} --user mail --password-file {SECRET}"
+        bed.ctl(f"lun add {TARGET} {LUN_FILE} --size 1M {portal}")
+
+        for pattern, cause in ((FSAL, "nfs-ganesha-vfs"), (MODULE, "acl_xattr"), (SECRET, SECRET)):
+            bed.stop_daemon("n1")
+            # As on a new host, which has not applied any entry yet.
+            lab.shell("n1", "cd /var/lib/ctdb/scripts/lasting; rm nas.json iscsi-targets.yaml")
+            hide(bed, "n1", pattern)
+            changes = tmp_path / Path(pattern).name
+            with closing(lab.spawn("n1", ["ip", "monitor", "address"], changes)):
+                bed.start_daemon("n1")
+                lab.wait_for("n0", f"ctdbctl status --check | grep 'is unhealthy.*{cause}'")
+                wait_served(bed)
+                wait_nfs(bed)
+            assert not any(address in changes.read_text() for address in bed.addresses)
+            lab.shell("n1", f"umount {pattern}")
+            bed.wait_balanced()
+
+        # What all nodes lack is reported, and moves nothing.
+        bed.on_all_nodes(lambda host: hide(bed, host, MODULE))
+        lab.wait_for("n0", "ctdbctl status --check | grep '^WARNING: node 0.*1.*share_module_missing'")
+        lab.shell("n0", "ctdb nodestatus all")
+
+
+def test_a_restored_host_is_checked_and_sets_its_units_up():
+    masks = "systemctl is-enabled rpc-statd-notify nfs-ganesha-lock | grep -c masked | grep 2"
+    with Bed(1, ["nfs"], spares=1, booted=True) as bed:
+        lab = bed.lab
+        bed.ctl("backup create /cluster/all.tar.gz")
+        lab.power_off("n0")
+        restore = f"backup restore /cluster/all.tar.gz --nodes {lab.address('n1', 'private')} --yes"
+        hide(bed, "n1", FSAL)
+        assert "install nfs-ganesha-vfs there" in bed.refusal(restore, "n1")
+        lab.shell("n1", "test ! -e /etc/ctdbpy/cluster.yaml")
+        assert "node 0: install nfs-ganesha-vfs there" in bed.ctl(f"{restore} --force", "n1")
+        lab.shell("n1", f"umount {FSAL}")
+        bed.start_daemon("n1")
+        wait_nfs(bed)
+        lab.shell("n1", masks)
+
+        lab.shell("n1", "systemctl unmask rpc-statd-notify; systemctl enable nfs-ganesha")
+        lab.wait_for("n1", f"{masks} && ! systemctl is-enabled nfs-ganesha")
+
+
+def test_the_status_names_a_wrong_clock_and_a_setting_that_waits_for_a_restart():
+    with Bed(3, [], environ=clock.ENVIRON) as bed:
+        lab = bed.lab
+        clock.install(lab)
+        bed.restart_daemon("n0")
+        lab.wait_for("n1", "ctdbctl status --check")
+        clock.jump(lab, "n0", 86400)
+        for host in ("n0", "n2"):
+            lab.wait_for(host, "ctdbctl status --check | grep '^WARNING: node 0.*clock is 86400 s ahead of'")
+        clock.jump(lab, "n0", 0)
+        lab.wait_for("n1", "ctdbctl status --check")
+
+        bed.ctl("config set storage-driver /bin/true --yes")
+        lab.wait_for("n0", "ctdbctl status | grep 'storage driver waits for a restart'")
+        bed.on_all_nodes(bed.restart_daemon)
+        lab.wait_for("n0", "ctdbctl status --check >/tmp/status && ! grep restart_pending /tmp/status")

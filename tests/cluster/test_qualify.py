@@ -76,7 +76,7 @@ def test_a_file_system_without_mistakes_passes(workers: WorkerPool) -> None:
     # What FUSE lacks: shared mappings without a cache, and leases and notification between its clients.
     assert not_passed(report).keys() == {"data.mapped", *PROVED_BELOW}
     assert report.verdict is QualifyVerdict.QUALIFIED
-    assert report.advice["fileid:algorithm"] == "fsname"
+    assert report.advice["fileid:algorithm"] == "fsid"
     assert report.advice["kernel oplocks"] == report.advice["kernel change notify"] == "no"
 
 

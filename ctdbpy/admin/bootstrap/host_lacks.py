@@ -104,7 +104,8 @@ def _missing_mounts(needs: HostNeeds) -> Iterator[str]:
 
 def _failing_keys(needs: HostNeeds) -> Iterator[str]:
     repair = "check /etc/ceph there: it needs ceph.conf and that user's keyring"
-    if driver_of(needs.storage_driver) == CEPHFS and (error := _try_ceph("driver", needs.storage_driver)):
+    setting = needs.storage_driver
+    if setting and driver_of(setting) == CEPHFS and (error := _try_ceph("driver", setting)):
         yield f"the storage driver fails: {error}; {repair}"
     for user, config_file in needs.ceph_users:
         if error := _try_ceph("user", user, config_file):

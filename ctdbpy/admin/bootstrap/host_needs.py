@@ -118,7 +118,7 @@ def _script_options(file: ClusterFile | None, texts: Mapping[str, str]) -> dict[
 
 def _storage_driver(file: ClusterFile, node: ClusterNode) -> str:
     settings = (*node.settings, *file.settings)
-    return next((each.text for each in settings if each.option == "storage driver"), "")
+    return next((each.text.strip() for each in settings if each.option == "storage driver"), "")
 
 
 def _uses_winbind(nsswitch: str) -> bool:

@@ -11,7 +11,7 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 
 from ctdbpy.admin.configuration import audit
-from ctdbpy.admin.configuration.rollout import READ_AT_OPEN, format_changes, set_values
+from ctdbpy.admin.configuration.rollout import format_changes, set_values
 from ctdbpy.client.names import format_pnns
 from ctdbpy.client.nodes import Cluster, connected
 from ctdbpy.config import facts
@@ -111,4 +111,4 @@ def _differences(change: Change) -> list[tuple[str, str | None, str | None]]:
 
 
 def _needs_restart(fact: str) -> bool:
-    return fact in READ_AT_OPEN or not fact.startswith(facts.TUNABLE)
+    return fact in facts.READ_AT_OPEN or not fact.startswith(facts.TUNABLE)

@@ -58,16 +58,12 @@ _STORE_COMMAND: Final = "ctdbctl config apply --this-node --yes -"
 _FILE: Final = "cluster.yaml"
 _VIA: Final = ", or reach the host with --via"
 SKIP_UNREACHABLE: Final = ", or leave it out with --skip-unreachable and run 'ctdbctl config apply' later"
-_LOG_LEVEL: Final = "[logging] log level"
-_LINK_SECURITY: Final = "[cluster] link security"
 _LOCK: Final = "[cluster] cluster lock"
 _SPLIT_BRAIN: Final = (
     "two nodes without a cluster lock cannot prevent a split brain; set 'cluster lock' first, add an arbiter "
     "('node add' has --arbiter), or accept that with 'quorum: none'"
 )
 _QUORUM_FACTS: Final = (facts.QUORUM, facts.ARBITER)
-#: Tunables that are only read when a database is opened.
-READ_AT_OPEN: Final = frozenset({f"{facts.TUNABLE}DatabaseHashSize"})
 #: Nodes with different values of these cannot form one cluster, or form two.
 NEED_FULL_RESTART: Final = frozenset({_LOCK, "[cluster] port", "[cluster] transport"})
 _UNITS: Final = {
@@ -110,7 +106,7 @@ class RolloutPlan:
 
     def told(self) -> list[str]:
         """The changes as lines of text."""
-        return list(format_changes(self.changes, _needs_restart))
+        return list(format_changes(self.changes, facts.needs_restart))
 
     def restarts(self) -> dict[int, list[str]]:
         """By node, the settings that it uses only after a restart."""
@@ -291,7 +287,9 @@ def _activate_and_confirm(
     """Activate the file if all nodes have stored it, then confirm the change or roll it back."""
     changed = plan.changes if is_stored else {}
     names = {name for each in plan.changes.values() for name, _before, _after in each}
-    needs_confirmation = timeout_s > 0 and not all(map(_needs_restart, names - {facts.FILES, _LOG_LEVEL}))
+    needs_confirmation = timeout_s > 0 and not all(
+        map(facts.needs_restart, names - {facts.FILES, facts.LOG_LEVEL})
+    )
     if not (needs_confirmation and change.was_serving):
         failures = change.confirm()
         warnings = (
@@ -543,7 +541,7 @@ def _set_value(cluster: Cluster, pnn: int, name: str, after: str | None) -> None
     if name.startswith(facts.TUNABLE) and after is not None:
         value = TunableValue(name.removeprefix(facts.TUNABLE), int(after))
         cluster.connection.ask(Control.SET_TUNABLE, value, destnode=pnn)
-    elif name == _LOG_LEVEL and after is not None:
+    elif name == facts.LOG_LEVEL and after is not None:
         level = LOG_LEVELS.get(after)
         cluster.connection.ask(Control.SET_DEBUG, int(after) if level is None else level, destnode=pnn)
 
@@ -578,13 +576,5 @@ def _reload_nodes(cluster: Cluster, plan: _Changes) -> list[str]:
 # -- facts --------------------------------------------------------------------------------------------
 
 
-def _needs_restart(name: str) -> bool:
-    if name in READ_AT_OPEN:
-        return True
-    return name not in (_LOG_LEVEL, _LINK_SECURITY, facts.FILES, *_QUORUM_FACTS) and not name.startswith(
-        (facts.NODE, facts.ADDRESS, facts.HOME, facts.TUNABLE, facts.SERVICE, facts.FENCE, facts.IGNORED)
-    )
-
-
 def _names_needing_restart(changed: list[tuple[str, str | None, str | None]]) -> list[str]:
-    return [name for name, _before, _after in changed if _needs_restart(name)]
+    return [name for name, _before, _after in changed if facts.needs_restart(name)]

@@ -13,7 +13,8 @@ from typing import Final
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.nodes import Cluster, connected
 from ctdbpy.conditions import codes
-from ctdbpy.config.facts import ADDRESS, NODE, TUNABLE, changes, is_shared, parse_facts
+from ctdbpy.conditions.condition import Condition
+from ctdbpy.config.facts import ADDRESS, NODE, TUNABLE, changes, is_shared, needs_restart, parse_facts
 from ctdbpy.config.parsing.notes import Ignored
 from ctdbpy.config.schema.nodes import PORT_DEFAULT
 from ctdbpy.diagnosis.checks.findings import Finding, Level, doubtful, finding, format_nodes, invalid
@@ -172,6 +173,17 @@ def request_reports(
         else:
             reports[pnn] = decode_reply(Control.CONFIGURE, reply.data)
     return reports, findings
+
+
+def find_pending_restart(connection: Connection) -> list[Condition]:
+    """Settings in this node's files that it uses only after a restart. Raises ClientError."""
+    request = ConfigurationRequest(ConfigurationOperation.READ)
+    report = request_reports(connection, request, [connection.pnn])[0].get(connection.pnn)
+    if report is None or not report.found:
+        return []
+    changed = changes(parse_facts(report.running), parse_facts(report.found))
+    names = [name for name, _before, _after in changed if needs_restart(name)]
+    return [codes.RESTART_PENDING(settings=", ".join(names))] if names else []
 
 
 def skewed_clocks(

@@ -6,6 +6,7 @@ from __future__ import annotations
 import time
 from collections.abc import Collection, Mapping
 from contextlib import closing, suppress
+from dataclasses import replace
 from ipaddress import ip_address
 from pathlib import Path
 from typing import Final
@@ -22,7 +23,7 @@ from ctdbpy.client.sites import wan_allowance_s
 from ctdbpy.conditions import codes
 from ctdbpy.diagnosis.checks.findings import Finding
 from ctdbpy.diagnosis.health.reasons import condition_of
-from ctdbpy.diagnosis.health.verdict import TRANSIENT_S, Snapshot, evaluate
+from ctdbpy.diagnosis.health.verdict import CLOCK_WRONG_S, TRANSIENT_S, Snapshot, evaluate
 from ctdbpy.errors import HostError
 from ctdbpy.host.ip import netlink
 from ctdbpy.wire.addresses import Iface, SockAddr
@@ -63,7 +64,7 @@ def collect(
         snapshot = _collect_once(connection, patience_s)
         remaining_s = deadline_s - time.monotonic()
         if remaining_s <= 0 or not (snapshot.is_recovering or _is_takeover_pending(snapshot)):
-            return snapshot
+            return replace(snapshot, clocks_s=_clocks(connection, snapshot.active, patience_s))
         connection.message_to(SRVID_RECONFIGURE, SRVID_IPREALLOCATED, timeout_s=remaining_s)
 
 
@@ -118,6 +119,18 @@ def _collect_once(connection: Connection, peer_timeout_s: float) -> Snapshot:
         nfs_grace=GraceFile(Path(connection.path)).reason(),
         forwarded=_forwarded(connection, keepers, peer_timeout_s or connection.timeout_s),
     )
+
+
+def _clocks(connection: Connection, pnns: Collection[int], timeout_s: float) -> dict[int, float]:
+    """By pnn, the wall clocks of the nodes that answer in time."""
+    if not timeout_s or len(pnns) < 2:
+        return {}
+    timeout_s += wan_allowance_s(connection)
+    began_s = time.monotonic()
+    replies = connection.ask_each(Control.UPTIME, nodes=pnns, timeout_s=timeout_s)
+    if time.monotonic() - began_s > CLOCK_WRONG_S / 2:
+        return {}  # This process was paused, so the answers may be of different moments.
+    return {pnn: each.now.time_s for pnn, each in replies.items()}
 
 
 def _forwarded(connection: Connection, pnns: Collection[int], timeout_s: float) -> dict[tuple[int, str], int]:

@@ -25,6 +25,8 @@ from ctdbpy.wire.nodes import NodeEntry
 
 #: A recovery, or the move of an address, is an error only if it takes longer than this.
 TRANSIENT_S: Final = 15.0
+#: A clock is wrong if it differs by more. `config check` is stricter, because it sends no alert.
+CLOCK_WRONG_S: Final = 10.0
 
 #: By flag, most serious first: the code for a node that has it, and one word for that state.
 _FLAG_CODES: Final = {
@@ -80,6 +82,7 @@ class Snapshot:
     hosts: By public address, the nodes that may host it, if that is not all of them.
     nfs_grace: Why the NFS server of this node is in a grace period.
     forwarded: By pnn and address, how many SMB clients the node keeps although the address has left it.
+    clocks_s: By pnn, for the nodes that were asked: their wall clocks at about the same moment.
     """
 
     pnn: int
@@ -102,6 +105,7 @@ class Snapshot:
     hosts: Mapping[str, frozenset[int]] = field(default_factory=dict)
     nfs_grace: str = ""
     forwarded: Mapping[tuple[int, str], int] = field(default_factory=dict)
+    clocks_s: Mapping[int, float] = field(default_factory=dict)
 
     def flags(self, pnn: int) -> NodeFlag:
         return next((NodeFlag(node.flags) for node in self.nodes if node.pnn == pnn), NodeFlag(0))
@@ -511,6 +515,29 @@ def _check_files(snapshot: Snapshot) -> Iterator[Finding]:
         usual = max(sorted(snapshot.files), key=lambda pnn: digests.count(snapshot.files[pnn]))
         peers = [pnn for pnn, each in sorted(snapshot.files.items()) if each != snapshot.files[usual]]
         yield finding(codes.CLUSTER_FILES_DIFFER(peers=peers, other=usual))
+
+
+@check(Snapshot, Scope.STATUS)
+def _check_clocks(snapshot: Snapshot) -> Iterator[Finding]:
+    """Nodes whose clock is not that of most nodes. The asked node may be one of them."""
+    clocks_s = snapshot.clocks_s
+    if not clocks_s or max(clocks_s.values()) - min(clocks_s.values()) <= CLOCK_WRONG_S:
+        return
+
+    def count_agreeing(pnn: int) -> int:
+        return sum(abs(each - clocks_s[pnn]) <= CLOCK_WRONG_S for each in clocks_s.values())
+
+    usual = max(sorted(clocks_s), key=count_agreeing)
+    for pnn, clock_s in sorted(clocks_s.items()):
+        ahead_s = clock_s - clocks_s[usual]
+        if abs(ahead_s) > CLOCK_WRONG_S:
+            skew = codes.CLOCK_SKEW(
+                host=f"node {pnn}",
+                seconds=f"{abs(ahead_s):.0f}",
+                direction="ahead of" if ahead_s > 0 else "behind",
+                reference=f"node {usual}",
+            )
+            yield finding(skew, node=pnn)
 
 
 @check(Snapshot, Scope.STATUS)

@@ -253,6 +253,15 @@ class BootedLab:
         node.wait_for("systemctl is-active multi-user.target")
         node.shell("base64 -d | tar x -C /", stdin=kept)
 
+    def add_node(self) -> Host:
+        """Boot a further host with the next name and addresses. Root cannot log in there by ssh yet."""
+        node = Host(f"n{len(self.nodes)}", len(self.nodes) + 1, self._cleanup)
+        self.nodes.append(node)
+        self._install(node)
+        self.boot(node)
+        node.wait_for("systemctl is-active multi-user.target")
+        return node
+
     def logs(self, lines: int = 40) -> str:
         """Return the end of each host's journal and daemon log."""
         script = f"journalctl --no-pager -n {lines}; tail -n {lines} /var/log/ctdb/log.ctdb"

@@ -129,6 +129,11 @@ def with_quotas(node: Node, *, without_mounted: bool) -> list[str]:
     return [each["path"] for each in limited if each.get("fsal") or not without_mounted]
 
 
+def directories_by_id(node: Node) -> dict[int | None, str]:
+    """The node's own directories for the exports that its server reaches without a mount."""
+    return {each["export_id"]: each["path"] for each in _WRITTEN.read(node) or () if each.get("fsal")}
+
+
 def is_applying(node: Node) -> bool:
     """Whether another process updates the server. That can take longer than a health check may wait."""
     return checks.is_locked(_lock_file(node))

@@ -117,7 +117,7 @@ def keep_units_masked(server: NfsServer) -> None:
 
 def find_risks(server: NfsServer) -> Iterator[Condition]:
     """What the host lacks for this server, and cannot set up by itself. Raises ServiceError."""
-    units = list(filter(service_control.is_installed, _unmasked_units(server)))
+    units = list(filter(_can_start, _unmasked_units(server)))
     if units and not _has_our_settings(server):
         yield codes.NFS_UNITS_NOTIFY(units=" ".join(units))
     if isinstance(server, Ganesha):
@@ -139,6 +139,11 @@ def _unmasked_units(server: NfsServer) -> list[str]:
         return []
     units = NOTIFYING_UNITS if isinstance(server, Ganesha) else NOTIFYING_UNITS[:1]
     return [unit for unit in units if not service_control.is_masked(unit)]
+
+
+def _can_start(unit: str) -> bool:
+    result = commands.run(["systemctl", "is-enabled", unit], timeout_s=_TIMEOUT_S, check=False)
+    return result.output.strip() in ("static", "enabled", "disabled", "indirect")
 
 
 def _mask(units: list[str]) -> None:

@@ -94,9 +94,9 @@ def device_advice(found: Mapping[int, Mapping[str, int]], facts: Mapping[int, Ma
     devices = {each["device"] for each in found.values()}
     if len(devices) == 1 and os.major(next(iter(devices))):
         return {}
-    # The fsid survives a change of the source. But all FUSE mounts have the fsid 0.
+    # As `share add` chooses for a first file system: the fsid survives a change of the source.
     fsids = {each["fsid"] for each in found.values()}
-    if len(fsids) == 1 and fsids != {0}:
+    if len(fsids) == 1:
         return {"vfs objects": "fileid", "fileid:algorithm": "fsid"}
     sources = {facts.get(pnn, {}).get("mount", {}).get("source", "") for pnn in found}
     if len(sources) == 1 and sources != {""}:

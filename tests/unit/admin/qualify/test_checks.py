@@ -138,7 +138,8 @@ def test_a_full_table_of_connections_is_reported() -> None:
     ("devices", "sources", "fsids", "algorithm"),
     [
         ([os.makedev(8, 1)] * 2, ["/dev/sda1"] * 2, [5, 5], None),
-        ([os.makedev(0, 50)] * 2, ["host:/vol"] * 2, [0, 0], "fsname"),
+        ([os.makedev(0, 50)] * 2, ["host:/vol"] * 2, [0, 0], "fsid"),
+        ([os.makedev(0, 50)] * 2, ["host:/vol"] * 2, [5, 6], "fsname"),
         ([os.makedev(0, 50)] * 2, ["host:/vol"] * 2, [5, 5], "fsid"),
         ([os.makedev(8, 1), os.makedev(8, 17)], ["/dev/sda1", "/dev/sdb1"], [5, 5], "fsid"),
     ],

@@ -232,3 +232,16 @@ def test_forwarded_clients_and_a_drain_that_waits_are_notes():
     assert "00:02:00 UTC it cuts off" in texts[codes.DRAIN_WAITS]
     stopped = sight(NodeFlag(0), NodeFlag.STOPPED, NodeFlag(0), maintenance={1: record})
     assert [each.condition.code for each in evaluate(stopped).findings] == [codes.NODE_IN_MAINTENANCE]
+
+
+@pytest.mark.parametrize(
+    ("clocks_s", "expected"),
+    [
+        ({0: 100.0, 1: 104.0, 2: 97.0}, []),
+        ({0: 100.0, 1: 100.0, 2: 86500.0}, ["node 2: its clock is 86400 s ahead of node 0's"]),
+        ({0: 40.0, 1: 100.0, 2: 100.0}, ["node 0: its clock is 60 s behind node 1's"]),
+        ({0: 100.0, 1: 40.0}, ["node 1: its clock is 60 s behind node 0's"]),
+    ],
+)
+def test_the_node_whose_clock_differs_from_most_is_named(clocks_s, expected):
+    assert [each.text for each in evaluate(sight(clocks_s=clocks_s)).findings] == expected
