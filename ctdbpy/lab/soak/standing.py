@@ -19,6 +19,7 @@ from ctdbpy.lab.soak.plan import NodeFault, StandingFault
 #: A Windows client has given up by then.
 FAILOVER_TIMEOUT_S: Final = 60.0
 _POLL_S: Final = 0.2
+_SMB_CONF: Final = "/etc/samba/smb.conf"
 _SCRIPTS: Final = "/etc/ctdb/events/legacy"
 #: The check of all nodes comes before those of the servers, and that of one node after them.
 _SHARED_SCRIPT, _OWN_SCRIPT = "30.everywhere", "80.here"
@@ -76,8 +77,8 @@ class TwoFaults:
 
         Without it, Samba's module `fileid` blocks each new client at all addresses, whatever the daemon does.
         """
-        self._scene.run(f"net conf setparm {SHARE} 'fileid:mntdir deny' {mount_point}")
-        self._scene.undo_by(f"net conf delparm {SHARE} 'fileid:mntdir deny'")
+        self._scene.undo_by(f"sed -i '/^fileid:mntdir deny/d' {_SMB_CONF}", self._scene.nodes)
+        self._scene.run_everywhere(f"sed -i '/^.{SHARE}.$/a fileid:mntdir deny = {mount_point}' {_SMB_CONF}")
 
     def _cause(self, fault: NodeFault) -> AbstractContextManager[None]:
         host = self._scene.node
