@@ -71,21 +71,33 @@ def quorum_of(profiles: Mapping[int, Profile], pnn: int) -> QuorumState | None:
     return QuorumState(agreement, waits, differing)
 
 
+def with_arbiter_vote(pnns: Collection[int], profiles: Mapping[int, Profile]) -> list[int]:
+    """These nodes, and the arbiter if a node has its vote."""
+    has_vote = any(each.status is ArbiterStatus.VOTED for each in arbiter_views(profiles).values())
+    return [*pnns, ARBITER] if has_vote else [*pnns]
+
+
+def why_no_quorum(connection: Connection, nodes: Collection[NodeEntry]) -> str:
+    """What the connected nodes lack in order to serve, and what to do. "" if they are a quorum."""
+    profiles = profiles_of(connection)
+    found = quorum_of(profiles, connection.pnn)
+    connected = _connected(nodes)
+    if found is None or found.agreement.is_met_by(with_arbiter_vote(connected, profiles)):
+        return ""
+    return (
+        f"nodes need {found.agreement} in order to serve, and only node {format_pnns(connected)} can be "
+        "reached: start more of them; if they are off for good, see 'ctdbctl cluster force-quorum --help'"
+    )
+
+
 def why_not_reload(connection: Connection, nodes: Collection[NodeEntry], members: Collection[int]) -> str:
     """Why the nodes file must not be reloaded now, "" if it may be.
 
     members: Numbers of the nodes that the cluster would have afterwards.
     """
     profiles = profiles_of(connection)
-    connected = [node.pnn for node in nodes if not node.flags & (NodeFlag.DISCONNECTED | NodeFlag.DELETED)]
+    connected = _connected(nodes)
     before = {node.pnn for node in nodes if not node.flags & NodeFlag.DELETED}
-    found = quorum_of(profiles, connection.pnn)
-    has_vote = any(each.status is ArbiterStatus.VOTED for each in arbiter_views(profiles).values())
-    if found is not None and not found.agreement.is_met_by([*connected, *[ARBITER] * has_vote]):
-        return (
-            f"nodes need {found.agreement} in order to serve, and only node {format_pnns(connected)} "
-            "can be reached: start more of them first"
-        )
     old = [pnn for pnn in connected if pnn not in profiles or QUORUM_CONFIGS not in profiles[pnn].features]
     if len(old) < len(connected) and old and (len(before) > 2) != (len(members) > 2):
         return (
@@ -93,6 +105,10 @@ def why_not_reload(connection: Connection, nodes: Collection[NodeEntry], members
             "that cannot change it together with the others: upgrade it first"
         )
     return ""
+
+
+def _connected(nodes: Collection[NodeEntry]) -> list[int]:
+    return [node.pnn for node in nodes if not node.flags & (NodeFlag.DISCONNECTED | NodeFlag.DELETED)]
 
 
 def _parse_rule(text: str) -> QuorumRule | None:

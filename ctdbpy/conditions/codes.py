@@ -174,6 +174,23 @@ QUORUM_CHANGE_WAITS: Final = _code(
     "The configuration asks for other nodes or another quorum, but the nodes cannot agree on the change yet.",
     "make nodes and quorum the same in all files, start or delete the node, then 'ctdbctl node reload'",
 )
+QUORUM_COUNTS_DELETED: Final = _code(
+    "quorum_counts_deleted",
+    _WARNING,
+    "the stored quorum, {quorum}, still counts the deleted {peers:nodes}",
+    "A majority was deleted from the list of nodes before it had agreed to that. If those nodes run, they "
+    "may serve, or have later changes of users and shares.",
+    "if they are off, and stay off, run 'ctdbctl cluster force-quorum' here; otherwise list them again, and "
+    "run 'ctdbctl node reload'",
+)
+NODE_REMOVED: Final = _code(
+    "node_removed",
+    _ERROR,
+    "node {node} was removed from the cluster, as node {peer} says",
+    "This host still has the files of a node that the cluster has deleted. It does not serve.",
+    "stop ctdbpyd here, and disable it; to use this host again, see 'ctdbctl node add --help'",
+    cause=Cause.NO_SERVICE,
+)
 ARBITER_UNREACHABLE: Final = _code(
     "arbiter_unreachable",
     _WARNING,

@@ -44,6 +44,7 @@ from ctdbpy.core.leader.monitor import ClusterMonitor
 from ctdbpy.core.leader.partial_failures import PartialFailures
 from ctdbpy.core.leader.reachability import Reachability
 from ctdbpy.core.membership.bans import Bans
+from ctdbpy.core.membership.deletions import Deletions
 from ctdbpy.core.membership.election.cluster_lock import ClusterLock
 from ctdbpy.core.membership.election.lock_consistency import LockConsistency
 from ctdbpy.core.membership.election.state_machine import Election
@@ -142,6 +143,7 @@ class Components:
         self.flap_damping = FlapDamping(state, self.runner, self.bans)
         self.links = PeerLinks(state, self.routing, self.flap_damping)
         self.lease = NodeLease(state)
+        self.deletions = Deletions(state, self.quorum_store, self.lease)
         self.early_serving = EarlyServing(state, self.runner, self.lease.obstacle_to_serving)
         self.remote_processes = RemoteProcesses(state)
         self.process_checks = ProcessChecks(
@@ -400,6 +402,7 @@ class Components:
         self.releases.reconcile()
         if self._has_sites or self.state.sites.remote:
             self._reconcile_sites()
+        self.deletions.reconcile()
         self.histories.reconcile()
         self.stale_copies.reconcile()
         self.arbiter.reconcile()

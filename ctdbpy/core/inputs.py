@@ -13,6 +13,7 @@ from enum import Enum
 from ctdbpy.conditions.condition import Condition
 from ctdbpy.core.quorum import Quorum
 from ctdbpy.wire.arbiter import VoteReply
+from ctdbpy.wire.deletions import DeletionNotice
 from ctdbpy.wire.link_security import LinkStates
 from ctdbpy.wire.lock_holders import ContendedLock
 from ctdbpy.wire.mtu import MtuFault
@@ -454,6 +455,14 @@ class MtuFaultChanged:
 
     pnn: int
     fault: MtuFault | None
+
+
+@dataclass(frozen=True, slots=True)
+class DeletionsReported:
+    """A node has refused a connection of this one, and has named the nodes that its files delete."""
+
+    pnn: int
+    notice: DeletionNotice
 
 
 @dataclass(frozen=True, slots=True)
@@ -963,6 +972,7 @@ Input = (
     | HeartbeatsLate
     | HeartbeatsBlocked
     | MtuFaultChanged
+    | DeletionsReported
     | HeartbeatsRejected
     | HeartbeatSigningChanged
     | LeaseLost

@@ -160,6 +160,8 @@ class Node:
                 components.links.on_heartbeats_blocked(event)
             case inputs.MtuFaultChanged():
                 components.links.on_mtu_fault(event)
+            case inputs.DeletionsReported():
+                components.deletions.on_reported(event)
             case inputs.HeartbeatSigningChanged():
                 components.rejected_heartbeats.on_signing_changed(event)
             case inputs.HeartbeatsRejected():

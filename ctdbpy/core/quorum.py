@@ -22,13 +22,19 @@ from ctdbpy.wire.arbiter import format_endpoint, split_endpoint
 QUORUM_CONFIGS: Final = "agreements"
 #: Feature: the node can ask an arbiter for its vote.
 ARBITERS: Final = "arbiters"
+#: Feature: the node answers RETIRE and FORCE_QUORUM, and changes the quorum when a majority shuts down.
+SHRINKING: Final = "shrinking"
 
 #: In a set of nodes, this stands for the arbiter.
 ARBITER: Final = -1
 
+#: A forced version has to exceed those that the lost nodes may have agreed on, or an arbiter would ignore it.
+FORCED_VERSION_STEP: Final = 100
+
 #: In the text of a quorum config: separates the rule in force from the next one.
 _JOINT_SEPARATOR: Final = " > "
 _ARBITER_SEPARATOR: Final = " arbiter "
+_REMOVED: Final = "removed"
 
 
 class Quorum(Enum):
@@ -190,6 +196,46 @@ class QuorumConfig:
             if self.next_rule is None
             else f"{self.rule}, and also {self.next_rule}; after the change only the latter"
         )
+
+
+@dataclass(frozen=True, slots=True)
+class Removal:
+    """Node `informant` has said that the configuration with this version no longer has this node."""
+
+    informant: int
+    version: int
+
+    @property
+    def text(self) -> str:
+        """The line that is stored below the configuration: `removed 0 9`."""
+        return f"{_REMOVED} {self.informant} {self.version}"
+
+
+def parse_removal(line: str) -> Removal | None:
+    """The removal in this line, None if it has none."""
+    match line.split():
+        case [word, informant, version] if word == _REMOVED and (informant + version).isdecimal():
+            return Removal(int(informant), int(version))
+    return None
+
+
+def forced_config(
+    current: QuorumConfig, configured: QuorumRule, present: Collection[int], *, has_lock: bool
+) -> QuorumConfig | None:
+    """The configuration with which the present nodes go on, if all others are off.
+
+    None if the files still need absent nodes, and there is no cluster lock to decide in their place.
+    """
+    # Nodes that have never counted may lack the databases.
+    members = tuple(pnn for pnn in configured.members if any(pnn in each.voters for each in current.rules))
+    if set(members).isdisjoint(present):
+        return None
+    rule = QuorumRule.of(configured.quorum, members, configured.arbiter)
+    if not rule.is_met_by(present):
+        if not has_lock:
+            return None
+        rule = QuorumRule(Quorum.LOCK, members)
+    return QuorumConfig(current.version + FORCED_VERSION_STEP, rule)
 
 
 def parse_quorum_config(text: str) -> QuorumConfig | None:

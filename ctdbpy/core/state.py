@@ -23,7 +23,7 @@ from ctdbpy.core.model.policies import policy_for
 from ctdbpy.core.model.roles import Leadership
 from ctdbpy.core.ports import RecordEngine
 from ctdbpy.core.quorum import Quorum as Quorum
-from ctdbpy.core.quorum import QuorumConfig, QuorumRule
+from ctdbpy.core.quorum import QuorumConfig, QuorumRule, Removal
 from ctdbpy.policy.comparison import Faults
 from ctdbpy.policy.rule import AppliedRules
 from ctdbpy.wire.constants import (
@@ -67,6 +67,7 @@ LEAVING: Final = NodeFlag.STOPPED | NodeFlag.BANNED
 #: Shorter pauses are common on a busy host, and would push other events out of the history.
 _NOTICEABLE_PAUSE_S: Final = 0.9
 _SHUTS_DOWN: Final = codes.NOT_ELIGIBLE(why="it shuts down")
+_IS_REMOVED: Final = codes.NOT_ELIGIBLE(why="it was removed from the cluster")
 _IS_INACTIVE: Final = codes.NOT_ELIGIBLE(why="it is stopped or banned")
 _LACKS_CAPABILITY: Final = codes.NOT_ELIGIBLE(why="it does not have the leader capability")
 
@@ -95,6 +96,8 @@ class NodeConfig:
     changes nothing on this host, and ignores which addresses it sees there.
     quorum, arbiter: What the configuration files ask for.
     quorum_config: What the nodes had agreed on when this one last ran.
+    removal: It had learned then that it is deleted.
+    falls_back_to_lock: If a majority shuts down, the cluster lock is the quorum until all nodes are back.
     has_fence_devices: A recovery without a lost node waits until that node is fenced.
     watchdog_ms: A watchdog resets this host after this time if its guard does not feed it; 0: there is none.
     watchdog_problem: What is wrong with the configured watchdog.
@@ -121,6 +124,8 @@ class NodeConfig:
     quorum: Quorum = Quorum.NONE
     arbiter: str = ""
     quorum_config: QuorumConfig | None = None
+    removal: Removal | None = None
+    falls_back_to_lock: bool = False
     leader_timeout_s: float = 5.0
     lock_timeout_s: float = 120.0
     has_fence_devices: bool = False
@@ -323,6 +328,8 @@ class State:
         #: something, this is what the node's own files ask for.
         self.quorum_config = config.quorum_config or QuorumConfig(0, self.configured_rule)
         self.quorum = self.quorum_config.quorum
+        #: The cluster has deleted this node: see `membership.deletions`.
+        self.removal = config.removal
         #: The nodes as the files have them.
         self.node_entries = config.nodes
         self._assign_sites()
@@ -357,6 +364,8 @@ class State:
         self.newly_suspended: set[int] = set()
         #: Nodes that have said that they shut down.
         self.leaving: set[int] = set()
+        #: This node shuts down in order to be deleted.
+        self.is_retiring = False
         #: This node was left out, and takes no address before it has applied the changes that it has missed.
         self.is_catching_up = False
         #: The lost nodes of the main site that, as far as this node knows, have yet to be fenced.
@@ -442,6 +451,8 @@ class State:
         """Why this node must not lead, None if it may."""
         if self.runstate is RunState.SHUTDOWN:
             return _SHUTS_DOWN
+        if self.removal:
+            return _IS_REMOVED
         if self.is_inactive:
             return _IS_INACTIVE
         if not int.__and__(self.capabilities, _RECMASTER):

@@ -32,6 +32,7 @@ from ctdbpy.config.schema.settings import Settings, is_written_by_agent
 from ctdbpy.config.schema.storage import driver_of, failover_delay_note, file_system_of
 from ctdbpy.config.validation.plausibility import configuration_errors
 from ctdbpy.core import effects, inputs
+from ctdbpy.core.membership.deletions import deletion_notice
 from ctdbpy.core.node import Node
 from ctdbpy.core.quorum import Quorum, QuorumConfig
 from ctdbpy.core.state import FoundDatabase, NodeConfig
@@ -68,7 +69,8 @@ from ctdbpy.daemon.files.history_file import HistoryFile, formed_marker
 from ctdbpy.daemon.files.key_file import KeyFile
 from ctdbpy.daemon.files.known_addresses import KnownAddresses
 from ctdbpy.daemon.files.pending_fences import PendingFencesFile
-from ctdbpy.daemon.files.quorum_file import QuorumFile
+from ctdbpy.daemon.files.quorum_file import QuorumFile, stored_address
+from ctdbpy.daemon.files.renumbering import follow_number
 from ctdbpy.daemon.files.rollback_file import restore_at_start
 from ctdbpy.daemon.files.start_files import ArbiterKeyFile, SiteFile, StartFiles, optional_file
 from ctdbpy.daemon.guard import Guard
@@ -228,10 +230,12 @@ def _run(
         if private and second and not paths.test_mode:
             stack.enter_context(private_address_kept(private, second))
         addresses = {node.pnn: node.address for node in configuration.nodes if not node.deleted}
+        _refuse_if_deleted(configuration)
         pnn, node_listener = listen_on_node_address(
             addresses, configuration.port, configuration.settings.node_address, is_local_address
         )
         stack.callback(node_listener.close)
+        has_other_databases = follow_number(paths, pnn, addresses)
         KnownAddresses(configuration, pnn).check_and_save()
         end_leftovers(paths.volatile, pnn, mutexes=configuration.settings.tdb_mutexes)
     except (HostError, StoreError) as error:
@@ -240,7 +244,7 @@ def _run(
         return code
     if on_started is not None:
         on_started()
-    daemon = _Daemon(base, configuration, logs, pnn, is_interactive)
+    daemon = _Daemon(base, configuration, logs, pnn, is_interactive, has_other_databases)
     sockets = _Sockets(listening, event_listening, log_listening, node_listener)
     layout = FileLayout(
         volatile=paths.volatile,
@@ -271,6 +275,19 @@ def _run(
     return result.code
 
 
+def _refuse_if_deleted(configuration: Configuration) -> None:
+    """Raises HostError if this host has run as a node that its files now delete, and is no other node."""
+    if any(is_local_address(node.address) for node in configuration.nodes if not node.deleted):
+        return
+    for node in configuration.nodes:
+        address = stored_address(configuration.paths.state, node.pnn)
+        if node.deleted and address and is_local_address(address):
+            raise HostError(
+                f"cannot start: this host was node {node.pnn}, which the list of nodes marks as deleted; "
+                f"to use it again, list {address} there on all nodes"
+            )
+
+
 @dataclass(frozen=True, slots=True)
 class _Sockets:
     """The listening sockets for clients, for the event protocol, for log records, and for other nodes."""
@@ -288,6 +305,8 @@ class _Daemon:
     logs: Logs
     pnn: int
     is_interactive: bool
+    #: The host has persistent databases under another node's number.
+    has_other_databases: bool
 
     async def serve(
         self, records: LocalRecords, poller: Poller, selector: EngineSelector, sockets: _Sockets
@@ -337,8 +356,10 @@ class _Daemon:
         history = HistoryFile(paths.persistent, self.pnn, records.persistent_descriptors, marker)
         config = replace(self._node_config(health, quorum_file.read(), loop.time()), history=history.read())
         fences_file = PendingFencesFile(paths.state, self.pnn)
-        is_formed = marker is not None and marker.exists()
-        config = replace(config, is_formed=is_formed, pending_fences=fences_file.read())
+        is_formed = self.has_other_databases or (marker is not None and marker.exists())
+        config = replace(
+            config, is_formed=is_formed, pending_fences=fences_file.read(), removal=quorum_file.removal
+        )
         if watchdog is not None:
             config = replace(config, watchdog_ms=watchdog.timeout_s * 1000)
         node = Node(replace(config, watchdog_problem=watchdog_problem), records)
@@ -450,6 +471,8 @@ class _Daemon:
             link_fd=poller.link_fd,
             ask_to_probe=lambda pnn, suspect: records.send_message(pnn, SRVID_PROBE_PATH, U32.pack(suspect)),
             on_mtu_fault=lambda pnn, fault: pump.step(inputs.MtuFaultChanged(pnn, fault)),
+            get_notice=lambda: deletion_notice(node.state),
+            on_notice=lambda pnn, notice: pump.step(inputs.DeletionsReported(pnn, notice)),
             log=log.warning,
             spawn=tasks.spawn,
             only_privileged=settings.privileged_ports_only,
@@ -523,6 +546,9 @@ class _Daemon:
         await keys.load()
         fences.set_levels(dict(configuration.fences))
         pump.start(selector.upcalls_fd)
+        if deletion_notice(node.state) and not node.state.others():
+            # Otherwise only the first peer has the links started, and a deleted node would get no notice.
+            links.start()
         disk.start()
         storage.start()
         tasks.spawn(
@@ -655,6 +681,7 @@ class _Daemon:
             quorum=Quorum(configuration.quorum.value),
             arbiter=settings.arbiter or "",
             quorum_config=quorum_config,
+            falls_back_to_lock=configuration.cluster is None and settings.may_fall_back_to_lock,
             leader_timeout_s=float(settings.leader_timeout_s),
             lock_timeout_s=float(settings.lock_timeout_s),
             has_fence_devices=bool(configuration.fences),

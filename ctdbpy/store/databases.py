@@ -60,7 +60,7 @@ _HASH_SIZES_MAX: Final = {
 _BAD_CONTENT: Final = (0, errno.EIO, errno.EINVAL)
 
 _READ_BYTES: Final = 1 << 16
-_HEALTH_NAME: Final = "persistent_health.tdb"
+HEALTH_NAME: Final = "persistent_health.tdb"
 
 
 class CorruptDatabase(StoreError):
@@ -306,7 +306,7 @@ def _files(directory: str | os.PathLike[str], pnn: int) -> Iterator[tuple[str, P
 
 def has_health_database(directory: Path) -> bool:
     """Whether a daemon has ever run with this state directory. Upstream's creates that file, too."""
-    return any(directory.glob(f"{_HEALTH_NAME}.*"))
+    return any(directory.glob(f"{HEALTH_NAME}.*"))
 
 
 class HealthDatabase:
@@ -317,9 +317,9 @@ class HealthDatabase:
 
     def __init__(self, directory: str | os.PathLike[str], pnn: int) -> None:
         """Open or create the file. A damaged one is replaced by an empty one. Raises StoreError."""
-        path = Path(directory) / file_name(_HEALTH_NAME, pnn)
+        path = Path(directory) / file_name(HEALTH_NAME, pnn)
         try:
-            self._tdb = _open_persistent(path, _HEALTH_NAME, DISALLOW_NESTING, 0, datetime.now(UTC))
+            self._tdb = _open_persistent(path, HEALTH_NAME, DISALLOW_NESTING, 0, datetime.now(UTC))
         except CorruptDatabase:
             self._tdb = _create(path, 0, DISALLOW_NESTING)
         # Most nodes never commit here. A power failure would leave the file blank, and a full disk has no

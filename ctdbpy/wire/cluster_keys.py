@@ -30,6 +30,7 @@ _ID_JITTER_MAX: Final = 1 << 18
 LINK: Final = "ctdbpy node link 1"
 HEARTBEAT: Final = "ctdbpy heartbeat 1"
 BACKUP: Final = "ctdbpy backup 1"
+DELETIONS: Final = "ctdbpy deleted nodes 1"
 _ID_PURPOSE: Final = "ctdbpy key id 1"
 
 _LINE: Final = re.compile(rf"([0-9a-f]{{{ID_LETTERS}}})[ \t]+([0-9a-f]{{{2 * SECRET_BYTES}}})", re.I)

@@ -347,6 +347,8 @@ _SPECS: Final = (
         Nothing,
         "ours; the history of the open transaction's records",
     ),
+    _live(Control.RETIRE, Nothing, Nothing, "ours; the node shuts down in order to be deleted"),
+    _live(Control.FORCE_QUORUM, Nothing, Nothing, "ours; the connected nodes go on without a majority"),
     _live(Control.ACCEPT_STALE, Nothing, Nothing, "ours; the node stops waiting for newer databases"),
     _live(Control.GET_KEPT_COPIES, Nothing, Text, "ours; one path on each line"),
     _live(Control.DISMISS_KEPT_COPIES, Str0, Text, "ours; of a database, or of all; returns those left"),

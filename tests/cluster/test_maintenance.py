@@ -30,6 +30,8 @@ class Site:
             script = lab.path(host, "/etc/ctdb/events/legacy/50.test.script")
             script.write_text(SCRIPT)
             script.chmod(0o755)
+            # Otherwise a majority that shuts down would leave the quorum to the cluster lock.
+            lab.path(host, "/etc/ctdb/ctdbpy.conf").write_text("[cluster]\nquorum = majority\n")
             self.cluster.start(host)
         self.cluster.wait_healthy()
 

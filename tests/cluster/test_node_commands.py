@@ -182,7 +182,7 @@ def test_upstreams_probe_fails_on_a_node_that_has_lost_the_quorum():
         cluster.configure()
         cluster.up()
         for host in ("n1", "n2"):
-            cluster.stop(host)
+            cluster.kill(host)
         probe = f"{sys.executable} -m ctdbpy.cli.compat.ctdb nodestatus"
         lab.wait_for("n0", f"{probe} | grep UNHEALTHY", timeout_s=3 * STRANDED_AFTER_S)
         assert lab.run("n0", probe.split(), timeout_s=60, check=False).returncode == NodeFlag.UNHEALTHY

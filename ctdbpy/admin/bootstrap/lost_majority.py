@@ -20,15 +20,13 @@ from ctdbpy.config.parsing.values import QuorumSetting
 from ctdbpy.config.paths import Paths
 from ctdbpy.config.yaml.reader import read_cluster
 from ctdbpy.config.yaml.text_edits import with_value
-from ctdbpy.core.quorum import Quorum, QuorumConfig, QuorumRule, format_nodes
+from ctdbpy.core.quorum import FORCED_VERSION_STEP, Quorum, QuorumConfig, QuorumRule, format_nodes
 from ctdbpy.daemon.files.quorum_file import QuorumFile
 from ctdbpy.errors import ClientError
 from ctdbpy.host.files.atomic import rewrite_file
 from ctdbpy.wire.constants import RecoveryMode
 from ctdbpy.wire.controls import Control
 
-#: The new version has to exceed those that the lost nodes may have agreed on, or an arbiter would ignore it.
-_VERSION_STEP: Final = 100
 _CONNECT_TIMEOUT_S: Final = 2.0
 
 
@@ -70,7 +68,7 @@ def plan(paths: Paths, lost: Collection[int]) -> ForcedQuorum:
         raise ClientError("no node of the main site remains; see 'ctdbctl cluster promote'")
     if is_listed := remaining != nodes:
         _check_lost(configuration, lost)
-        if old.is_met_by(voters):
+        if old.is_met_by(voters) and not quorum_file.removal:
             raise ClientError("the other nodes are a quorum; start them, and use 'ctdbctl node remove'")
     quorum = settings.quorum_for(len(remaining), sum(each.is_remote for each in remaining))
     # `auto` would leave two nodes without a quorum, or with one that their watchdogs cannot use.
@@ -82,7 +80,8 @@ def plan(paths: Paths, lost: Collection[int]) -> ForcedQuorum:
     rule = QuorumRule.of(
         Quorum.MAJORITY if needs_majority else Quorum(quorum.value), voters, settings.arbiter or ""
     )
-    config = old if old.version and old.rules == (rule,) else QuorumConfig(old.version + _VERSION_STEP, rule)
+    is_agreed = old.version and old.rules == (rule,)
+    config = old if is_agreed else QuorumConfig(old.version + FORCED_VERSION_STEP, rule)
     path = paths.cluster if configuration.cluster else Path(configuration.paths.nodes)
     text = None
     if is_listed or needs_majority:

@@ -9,7 +9,7 @@ from ctdbpy.admin.commands.answers import Answer
 from ctdbpy.admin.commands.definition import Role, command
 from ctdbpy.admin.configuration.rollout import check_reload_to_two_nodes
 from ctdbpy.client.nodes import Cluster, connected
-from ctdbpy.client.quorum import why_not_reload
+from ctdbpy.client.quorum import why_no_quorum, why_not_reload
 from ctdbpy.client.targets import resolve_node
 from ctdbpy.errors import ClientError
 from ctdbpy.wire.constants import NodeFlag, RunState
@@ -116,7 +116,10 @@ def reload(cluster: Cluster, *, dry_run: bool = False) -> Reloaded:
         cluster.everywhere(Control.RELOAD_NODES_FILE, None, reachable)
     finally:
         cluster.hold_up(SRVID_DISABLE_RECOVERIES, reachable, 0)
-    return Reloaded("the nodes are loaded again: " + "; ".join(changes), changes)
+    done = "the nodes are loaded again: " + "; ".join(changes)
+    if problem := why_no_quorum(cluster.connection, entries):
+        done += f"; no node serves yet: {problem}"
+    return Reloaded(done, changes)
 
 
 def _describe_changes(before: tuple[NodeEntry, ...], new_map: NodeMap) -> list[str]:

@@ -10,11 +10,13 @@ from ctdbpy.admin.commands.answers import Done, Holder
 from ctdbpy.admin.commands.definition import Role, command
 from ctdbpy.admin.commands.holders import to_answer
 from ctdbpy.admin.commands.nodes import show_drain_progress
-from ctdbpy.admin.configuration import edits
+from ctdbpy.admin.configuration import edits, removal
 from ctdbpy.admin.configuration.interfaces import HostInterface, public_addresses
+from ctdbpy.admin.configuration.rollout import RolloutPlan
 from ctdbpy.client.addresses import parse_address
 from ctdbpy.client.nodes import Cluster, connected
 from ctdbpy.client.targets import unknown_node_error
+from ctdbpy.config.schema.cluster_file import ClusterFile
 from ctdbpy.errors import ClientError, ConfigError, InvalidArgument, NotFound
 from ctdbpy.maintenance import drain, records
 from ctdbpy.nas.subject import LIST_LUNS
@@ -55,34 +57,41 @@ def remove(
         raise InvalidArgument(f"cannot remove node {pnn} through itself: ask another node")
     if (entry := file.node(pnn)) is None:
         raise unknown_node_error(connection, pnn)
-    plan = edits.plan(
-        cluster, file, edits.without_node(file, entry), skip_unreachable=skip_unreachable, leaving=[pnn]
-    )
+    plan, note = _plan_removal(cluster, file, pnn, skip_unreachable=skip_unreachable)
     warnings = []
     broken: tuple[Holder, ...] = ()
     if pnn in connected(cluster.nodes()):
+        removal.choose_shutdown(cluster, entry)
         tool = drain.Drain(connection, pnn, partial(show_drain_progress, cluster))
         # Without a reason: the node keeps its copy of the record, also if it joins again later.
         if losses := tool.run(clients_limit_s, give_up=give_up, force=force, by=cluster.requester):
             warnings.append(losses)
         broken = to_answer(tool.broken).holders
-        # A drain can take hours, in which the file may have changed.
-        file = edits.read_file(cluster)
-        plan = edits.plan(
-            cluster, file, edits.without_node(file, entry), skip_unreachable=skip_unreachable, leaving=[pnn]
-        )
+        # A drain can take hours, in which the file and the nodes may have changed.
+        plan, note = _plan_removal(cluster, edits.read_file(cluster), pnn, skip_unreachable=skip_unreachable)
+        shutdown = removal.choose_shutdown(cluster, entry)
         if errors := run_on_nodes(connection, [pnn], RETIRE_HOST)[1]:
             warnings.append(f"its daemon or its web UI may start at boot: {errors[pnn]}")
-        connection.tell(Control.SHUTDOWN, destnode=pnn)
+        connection.tell(shutdown, destnode=pnn)
         cluster.until("its daemon has ended", lambda: pnn not in connected(cluster.nodes()) or None)
         cluster.generation()
     else:
         warnings.append("before its host runs again, disable ctdbpyd there")
     with suppress(ClientError):  # A record that stays marks only a later node with the same address.
         records.delete(connection, pnn)
-    warnings += filter(None, [edits.roll_out(cluster, plan)])
+    warnings += filter(None, [edits.roll_out(cluster, plan), note])
     warning = "; ".join(warnings) or None
     return Done(f"{entry.title} is removed", pnn, entry.name or None, warning=warning, holders=broken)
+
+
+def _plan_removal(
+    cluster: Cluster, file: ClusterFile, pnn: int, *, skip_unreachable: bool
+) -> tuple[RolloutPlan, str]:
+    """Returns also a warning, or ""."""
+    if (entry := file.node(pnn)) is None:
+        raise unknown_node_error(cluster.connection, pnn)
+    text, warning = removal.edit(file, entry, removal.voters_of(cluster, file))
+    return edits.plan(cluster, file, text, skip_unreachable=skip_unreachable, leaving=[pnn]), warning
 
 
 @command("Addresses", Role.ADMINISTER)

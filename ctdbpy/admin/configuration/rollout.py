@@ -25,7 +25,7 @@ from ctdbpy.client import addresses
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.names import format_pnns
 from ctdbpy.client.nodes import Cluster, connected
-from ctdbpy.client.quorum import why_not_reload
+from ctdbpy.client.quorum import why_no_quorum, why_not_reload
 from ctdbpy.config import facts
 from ctdbpy.config.parsing.files import read_text
 from ctdbpy.config.parsing.loglevels import LOG_LEVELS
@@ -155,6 +155,8 @@ def make_plan(
     if errors := file_errors(new_file):
         raise ClientError("cannot apply it, nothing was changed: " + "\n".join(errors))
     nodes = cluster.nodes()
+    if problem := why_no_quorum(cluster.connection, nodes):
+        raise ClientError(f"cannot apply '{source}', nothing was changed: {problem}")
     reachable = [pnn for pnn in connected(nodes) if pnn not in leaving]
     known = {node.pnn for node in nodes if not node.flags & NodeFlag.DELETED}
     members = [node.number for node in new_file.nodes if not node.deleted]

@@ -78,6 +78,12 @@ class Settings:
         """The cluster lock: a file, or `!` and a command. Uses the old setting if the new one is not set."""
         return (self.cluster_lock if self.cluster_lock is not None else self.recovery_lock) or None
 
+    @property
+    def may_fall_back_to_lock(self) -> bool:
+        """True if there is a cluster lock, and no setting asks for a majority."""
+        needs_majority = self.arbiter is not None or self.watchdog is not None
+        return self.quorum is QuorumSetting.AUTO and self.lock is not None and not needs_majority
+
     def quorum_problem(self) -> str:
         """Why the setting `quorum` contradicts the others, "" if it does not."""
         if self.quorum is QuorumSetting.LOCK and self.lock is None:

@@ -191,7 +191,8 @@ SETTINGS: tuple[SettingSpec, ...] = (
             "What nodes need in order to serve: a majority of the configured nodes, the cluster lock, or "
             "neither (as in upstream). auto means majority for three or more nodes, and for two with an "
             "arbiter, otherwise lock if one is set. If Pacemaker's resource agent has written ctdb.conf, "
-            "auto means lock unless an arbiter is set. "
+            "auto means lock unless an arbiter is set. With ctdb.conf and a cluster lock, auto also changes "
+            "to lock when a majority of the nodes is shut down, until all are back. "
             "A change takes effect when the files of all nodes have the same value. Until then the "
             "previous quorum applies."
         ),

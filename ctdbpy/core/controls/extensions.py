@@ -8,7 +8,7 @@ from ctdbpy.core.controls.handlers import Handler, local_clients_only
 from ctdbpy.core.effects import LogLevel
 from ctdbpy.core.inputs import PublicAddressEntry
 from ctdbpy.core.messaging.requests import OK, ControlReply, ControlRequest, refuse
-from ctdbpy.core.quorum import parse_quorum_config
+from ctdbpy.core.quorum import forced_config, parse_quorum_config
 from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.constants import UNKNOWN_PNN, NodeFlag
 from ctdbpy.wire.controls import Control
@@ -250,6 +250,33 @@ async def _set_quorum_config(components: Components, request: ControlRequest, te
     return refuse(reason) if reason else OK
 
 
+def _retire(components: Components, request: ControlRequest, _value: None) -> ControlReply:
+    components.state.is_retiring = True
+    components.shut_down(f"it is removed: {components.flag_reasons.pop_attribution(request)}")
+    return OK
+
+
+async def _force_quorum(components: Components, request: ControlRequest, _value: None) -> ControlReply:
+    """An administrator says that the absent nodes are off. Each connected node gets this control."""
+    state = components.state
+    requester = components.flag_reasons.pop_attribution(request)
+    if state.removal:
+        return refuse("it was removed from the cluster; if that cluster is lost, name its nodes with --lost")
+    if reason := await components.reload_nodes():
+        return refuse(f"cannot reload the nodes file: {reason}")
+    if state.has_majority:
+        # Another node was forced first, and has told this one.
+        return OK
+    has_lock = bool(state.cluster_lock) and not state.config.watchdog_ms
+    config = forced_config(state.quorum_config, state.configured_rule, state.connected(), has_lock=has_lock)
+    if config is None:
+        return refuse(f"its files ask for {state.configured_rule}, and no cluster lock can decide instead")
+    state.log(LogLevel.WARNING, f"the quorum is forced: {requester}")
+    components.stale_copies.give_up_absent()
+    reason = await components.quorum_store.accept(config)
+    return refuse(reason) if reason else OK
+
+
 async def _get_keys(components: Components, request: ControlRequest, _value: None) -> ControlReply:
     """Give another daemon this node's keys. Clients never get them, not even through another daemon."""
     if request.client is not None or request.control.client_id or request.pnn == components.state.pnn:
@@ -281,6 +308,8 @@ HANDLERS: dict[Control, Handler] = {
     Control.START_RELEASE: _start_release,
     Control.GET_PROFILES: _get_profiles,
     Control.AGREE: _set_quorum_config,
+    Control.RETIRE: _retire,
+    Control.FORCE_QUORUM: _force_quorum,
     Control.GET_NODE_NAMES: _get_node_names,
     Control.GET_LEFT_GENERATIONS: _get_left_generations,
     Control.GET_KEYS: _get_keys,

@@ -119,6 +119,7 @@ class ClusterMonitor:
             state.runstate,
             state.lock_is_unverified,
             self._remote.reason,
+            self._joint_quorum.is_awaited,
         )
         if inputs != self._last_inputs:
             self._last_inputs = inputs

@@ -45,6 +45,8 @@ ATTRIBUTED_CONTROLS: Final = frozenset(
         Control.DRAIN_NODE,
         Control.TAKEOVER_IP,
         Control.MOVE_IP,
+        Control.RETIRE,
+        Control.FORCE_QUORUM,
     }
 )
 

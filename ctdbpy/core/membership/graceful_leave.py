@@ -5,6 +5,9 @@ A volatile record is on the node that changed it last. If that node just exited,
 with older copies, as after a crash. So it becomes inactive first, as by `ctdb stop`. The recovery that
 follows also fetches its copies (`recovery.inactive_copies`). That costs no further recovery: a member's
 departure needs one in any case.
+
+If the others have no majority without this node, it first waits until they have changed the quorum
+(`membership.departures`).
 """
 
 from __future__ import annotations
@@ -13,10 +16,12 @@ from typing import Final
 
 from ctdbpy.conditions import codes
 from ctdbpy.core.effects import LogLevel
+from ctdbpy.core.membership.departures import rule_for_the_rest
 from ctdbpy.core.membership.flags import Flags
 from ctdbpy.core.messaging.routing import ControlRouter
 from ctdbpy.core.procedures import Promise, Runner
 from ctdbpy.core.progress import LEAVING_STEP_TIMEOUT_S
+from ctdbpy.core.quorum import SHRINKING, QuorumRule, parse_quorum_config
 from ctdbpy.core.state import NOBODY, State
 from ctdbpy.errors import ProtocolError
 from ctdbpy.wire.constants import INVALID_GENERATION, NodeFlag, RecoveryMode
@@ -28,8 +33,13 @@ from ctdbpy.wire.structures import VnnMap
 TIMEOUT_S: Final = 3.0
 #: The longest wait in all, even with progress. The service manager kills the daemon after 90 s.
 BUSY_TIMEOUT_S: Final = 30.0
+#: The longest wait for a change of the quorum. A lock program may take seconds; podman kills after 10 s.
+QUORUM_TIMEOUT_S: Final = 6.0
+#: Nodes that are shut down together know of each other after this time.
+ANNOUNCEMENTS_S: Final = 0.05
 #: How often to check whether another node is still active.
 POLL_S: Final = 0.2
+_QUORUM_POLL_S: Final = 0.02
 _POLL_CONTROLS: Final = (Control.GETVNNMAP, Control.GET_RECMODE)
 
 
@@ -45,6 +55,37 @@ class GracefulLeave:
         self._got_reconfigure = False
 
     async def leave(self) -> None:
+        """Leave the quorum and the records to the other nodes."""
+        if self._state.config.falls_back_to_lock and self._state.quorum_config.needs_majority:
+            await self._runner.sleep(ANNOUNCEMENTS_S)
+        until_s = self._state.now_s + QUORUM_TIMEOUT_S
+        # In this order, because a stopped node gives a lease only to the leader, and stores no commit.
+        await self._hand_over_quorum(until_s)
+        await self._hand_over_records()
+        if self._state.now_s < until_s:
+            # Further nodes may have begun to shut down meanwhile.
+            await self._hand_over_quorum(until_s)
+
+    async def _hand_over_quorum(self, until_s: float) -> None:
+        state = self._state
+        if not all(state.has_feature(pnn, SHRINKING) for pnn in state.main_active()):
+            return
+        while state.has_majority and (rule := rule_for_the_rest(state)) and not self._is_agreed(rule):
+            if state.now_s >= until_s:
+                state.log(LogLevel.WARNING, f"the other nodes lose their quorum: it has not become {rule}")
+                return
+            await self._runner.sleep(_QUORUM_POLL_S)
+
+    def _is_agreed(self, rule: QuorumRule) -> bool:
+        """True if this node and the active ones go by this rule alone, and that recovery has ended."""
+        state = self._state
+        if state.is_recovering and not state.is_inactive:
+            return False
+        profiles = (state.profiles.get(pnn) for pnn in (state.pnn, *state.main_active()))
+        configs = (parse_quorum_config(each.get("agreement")) for each in profiles if each)
+        return all(each is not None and each.rules == (rule,) for each in configs)
+
+    async def _hand_over_records(self) -> None:
         """Become inactive, and wait until the others have recovered without this node."""
         state = self._state
         if state.is_inactive or state.generation == INVALID_GENERATION or not self._has_successors():

@@ -12,7 +12,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from ctdbpy.core.effects import LogLevel
-from ctdbpy.core.quorum import ARBITERS, QUORUM_CONFIGS
+from ctdbpy.core.quorum import ARBITERS, QUORUM_CONFIGS, SHRINKING
 from ctdbpy.core.state import State
 from ctdbpy.errors import ProtocolError
 from ctdbpy.wire.constants import Capability
@@ -80,6 +80,7 @@ FEATURES: Final = (
     PROCESS_ENDS,
     FORWARDED_CLIENTS,
     RISK_REPORTS,
+    SHRINKING,
 )
 
 
@@ -102,6 +103,7 @@ def own_profile(state: State) -> Profile:
         "domain": "awaited" if state.awaits_domain else "",
         "manager": "pacemaker" if state.config.is_under_agent else "",
         "paused": "yes" if state.is_cluster_paused else "",
+        "retiring": "yes" if state.is_retiring else "",
         "arbiter": _arbiter_field(state),
         "unfenced": " ".join(map(str, state.pending_fences)),
         "generations": " ".join(map(str, generations)) if state.policy.lock_is_quorum else "",
@@ -178,6 +180,7 @@ class NodeProfiles:
             state.faults,
             state.awaits_domain,
             state.is_cluster_paused,
+            state.is_retiring,
             _arbiter_field(state),
         )
         if inputs != self._last_inputs:

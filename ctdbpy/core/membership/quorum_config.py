@@ -16,6 +16,7 @@ from ctdbpy.core.inputs import QuorumConfigStored
 from ctdbpy.core.procedures import PendingRequests, Promise
 from ctdbpy.core.quorum import QuorumConfig
 from ctdbpy.core.state import State
+from ctdbpy.wire.constants import RunState
 
 #: After a failed write, the quorum config is written again after this time.
 RETRY_S: Final = 10.0
@@ -48,6 +49,9 @@ class QuorumStore:
         error = await self._store(config)
         if reason := self.rejection_reason(config):
             return reason
+        if error and state.runstate is RunState.SHUTDOWN:
+            # It would return with the old one, and could make a majority by that.
+            return f"cannot write the quorum configuration: {error}"
         if error:
             # Apply it anyway, or the recovery would never end. The missing file matters only if this
             # node restarts before it is written.
@@ -62,7 +66,12 @@ class QuorumStore:
     def adopt(self, config: QuorumConfig) -> None:
         """Apply a quorum config that is in force already, and write it to disk afterwards."""
         self._state.set_quorum_config(config)
-        self.deadline_s = self._state.now_s
+        self.store_soon()
+
+    def store_soon(self) -> None:
+        """Write the quorum config in force, and `state.removal`."""
+        if self._state.quorum_config.version:
+            self.deadline_s = self._state.now_s
 
     def on_stored(self, event: QuorumConfigStored) -> None:
         """A quorum config was written to disk, or could not be."""
@@ -76,5 +85,7 @@ class QuorumStore:
 
     def _store(self, config: QuorumConfig) -> Promise[str]:
         request_id, promise = self._writes.new()
-        self._state.emit(StoreQuorumConfig(request_id, config.text))
+        removal = self._state.removal
+        text = f"{config.text}\n{removal.text}" if removal else config.text
+        self._state.emit(StoreQuorumConfig(request_id, text))
         return promise

@@ -54,6 +54,8 @@ RETRY_S: Final = 10.0
 _POLL_S: Final = 0.05
 #: `status` names at most this many kept files of a node.
 _NAMED_MAX: Final = 3
+#: Begins the line of the history file that has this node's earlier number. Earlier releases skip it.
+_RENUMBERED: Final = "renumbered "
 
 
 @dataclass(slots=True)
@@ -86,6 +88,8 @@ class Histories:
         self._missing: dict[str, History] = {}
         self._status = DataStatus()
         self._has_served = False
+        #: The node's earlier number, until it has served with the new one.
+        self._old_number = renumbered_from(state.config.history)
         #: The last generation in which this node has served.
         self._served_generation = INVALID_GENERATION
         self._last_counters = (0, 0)
@@ -393,6 +397,8 @@ class Histories:
         histories = {each.name: self.history(each) for each in persistent if self.history(each).origin}
         keep_id, promise = self._writes.new()
         text = format_history_file(self._status.roster, self._missing | histories, state.data_generation)
+        if self._old_number is not None:
+            text = renumbered_history(text, self._old_number)
         state.emit(StoreHistory(keep_id, text))
         error = await promise
         problem = codes.HISTORY_UNWRITABLE(error=error) if error else None
@@ -451,7 +457,7 @@ class Histories:
         After a power cut, it shows which nodes have the last commits.
         """
         state, own = self._state, self._status
-        if not state.is_recovering or state.own.is_remote:
+        if not state.is_recovering or state.own.is_remote or own.is_renumbered:
             return
         last = newest_roster(data_statuses(state))
         if last is None or state.pnn in last.members:
@@ -463,7 +469,9 @@ class Histories:
     def _set_status(self, condition: DataCondition, roster: Roster | None) -> None:
         self._is_dirty |= self._has_served and roster != self._status.roster
         is_wiped = self._state.config.is_formed and not (roster or self._state.config.databases)
-        self._status = DataStatus(condition, roster, is_wiped)
+        if condition is DataCondition.RUNNING:
+            self._old_number = None
+        self._status = DataStatus(condition, roster, is_wiped, is_renumbered=self._old_number is not None)
         self._state.data_status = self._status.text
 
 
@@ -478,6 +486,18 @@ def format_history_file(
         f"database {each.pack().hex()} {name}" for name, each in histories.items() if name.isprintable()
     ]
     return "".join(f"{line}\n" for line in lines)
+
+
+def renumbered_history(text: str, old_number: int) -> str:
+    """A history file for a node that has had another number: without the lines that depend on numbers."""
+    kept = [line for line in text.split("\n") if line.startswith(("#", "database "))]
+    return "".join(f"{line}\n" for line in (*kept, f"{_RENUMBERED}{old_number}"))
+
+
+def renumbered_from(text: str) -> int | None:
+    """The earlier number in a history file, None if it has none."""
+    numbers = (line.removeprefix(_RENUMBERED) for line in text.split("\n") if line.startswith(_RENUMBERED))
+    return next((int(each) for each in numbers if each.isdecimal()), None)
 
 
 def _parse_history_file(text: str) -> tuple[Roster | None, int, dict[str, History]]:

@@ -18,8 +18,9 @@ from typing import Final
 from ctdbpy.core.quorum import ARBITER, QuorumRule, format_ranges
 from ctdbpy.core.state import State
 
-#: Stands in place of the roster. Earlier releases read it as no roster.
+#: These stand in place of the roster. Earlier releases read them as no roster.
 _WIPED: Final = "wiped"
+_RENUMBERED: Final = "renumbered"
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,16 +76,21 @@ class DataStatus:
     """What a node reports about its persistent databases in its profile.
 
     is_wiped: the node belongs to a cluster that has served, but has neither a roster nor a database.
+    is_renumbered: the node has not served since its number changed, which has made its roster void.
     """
 
     condition: DataCondition = DataCondition.UNKNOWN
     roster: Roster | None = None
     is_wiped: bool = False
+    is_renumbered: bool = False
 
     @property
     def text(self) -> str:
-        rest = self.roster.text if self.roster else _WIPED if self.is_wiped else ""
-        return f"{self.condition.value} {rest}".rstrip()
+        if self.roster:
+            return f"{self.condition.value} {self.roster.text}"
+        if self.is_renumbered:
+            return f"{self.condition.value} {_RENUMBERED}"
+        return f"{self.condition.value} {_WIPED}" if self.is_wiped else self.condition.value
 
 
 @lru_cache(maxsize=256)
@@ -95,6 +101,7 @@ def parse_data_status(text: str) -> DataStatus:
         next((each for each in DataCondition if each.value == word), DataCondition.UNKNOWN),
         parse_roster(roster),
         is_wiped=roster == _WIPED,
+        is_renumbered=roster == _RENUMBERED,
     )
 
 
@@ -170,6 +177,8 @@ def nodes_to_wait_for(
     absent, last = rule.voters - present.keys(), newest_roster(present)
     if rule.arbiter and not (in_arbiter_roster and rule.voters & up_to_date(present)):
         return sorted(absent)
+    if _is_renumbering(present):
+        return sorted(absent)
     if not absent or last is None:
         return []
     # A node with an empty disk has forgotten in which recoveries it took part, so it does not count.
@@ -190,3 +199,9 @@ def nodes_to_wait_for(
     if not members or (is_last and up_to_date(present)):
         return []
     return sorted((members | joining) & absent or absent)
+
+
+def _is_renumbering(present: Mapping[int, DataStatus]) -> bool:
+    """True if numbers have changed since these nodes served. No roster then says which host was the last."""
+    is_running = any(each.condition is DataCondition.RUNNING for each in present.values())
+    return not is_running and any(each.is_renumbered for each in present.values())

@@ -15,6 +15,7 @@ from dataclasses import replace
 from typing import Final
 
 from ctdbpy.conditions import codes
+from ctdbpy.core.membership.departures import rule_for_the_rest
 from ctdbpy.core.membership.election.cluster_lock import ClusterLock
 from ctdbpy.core.quorum import QUORUM_CONFIGS, Quorum, QuorumConfig, QuorumRule, parse_quorum_config
 from ctdbpy.core.recovery.control_round import ControlRound, RecoveryError
@@ -43,6 +44,12 @@ class JointQuorum:
         next_config = self._next_config(self._state.active())
         self._update_warning()
         return f"the quorum changes to {next_config}" if next_config else ""
+
+    @property
+    def is_awaited(self) -> bool:
+        """True if a node that shuts down waits for a change, and this leader has the lock for it."""
+        rule = rule_for_the_rest(self._state) if self._state.leaving else None
+        return rule is not None and (rule.quorum is not Quorum.LOCK or self._lock.is_held)
 
     def reset(self) -> None:
         """Drop what this node was waiting for, because it no longer leads."""
@@ -114,7 +121,8 @@ class JointQuorum:
         """
         texts = (self._state.profiles[pnn].get("agreement") for pnn in self._capable_nodes())
         known = [self._state.quorum_config, *filter(None, map(parse_quorum_config, texts))]
-        newest = max(known, key=lambda each: each.version)
+        # Of two with one number, one that needs the lock wins: a node may serve by its second step already.
+        newest = max(known, key=lambda each: (each.version, each.quorum is Quorum.LOCK))
         if newest.version and any(each.version == newest.version and each != newest for each in known):
             # A new node has led while the old ones were off. No node accepts another configuration with the
             # same number, so one of the two gets the next.
@@ -131,7 +139,8 @@ class JointQuorum:
         """The next step towards the configured quorum. None if there is none, or something prevents it."""
         state = self._state
         current, configured = state.quorum_config, state.configured_rule
-        if current.next_rule is None and current.version and current.rule == configured:
+        wanted = self._wanted_rule()
+        if current.next_rule is None and current.version and current.rule == wanted:
             state.quorum_change_blocker = self._describe_mismatch(configured)
             return None
         state.quorum_change_blocker = self._why_blocked(current, members)
@@ -141,12 +150,15 @@ class JointQuorum:
             return QuorumConfig(1, configured)
         if current.next_rule is not None:
             return QuorumConfig(current.version + 1, current.next_rule)
-        return QuorumConfig(current.version + 1, current.rule, configured)
+        return QuorumConfig(current.version + 1, current.rule, wanted)
+
+    def _wanted_rule(self) -> QuorumRule:
+        return rule_for_the_rest(self._state) or self._state.configured_rule
 
     def _why_blocked(self, current: QuorumConfig, members: Collection[int]) -> str:
         """What prevents the next step, "" if nothing does."""
         state = self._state
-        incoming, connected = current.next_rule or state.configured_rule, state.connected()
+        incoming, connected = current.next_rule or self._wanted_rule(), state.connected()
         legacy = [
             pnn for pnn in connected if pnn not in self._capable_nodes() and pnn not in state.sites.remote
         ]
@@ -156,12 +168,12 @@ class JointQuorum:
             )
         if not current.version:
             return ""
-        if current.next_rule is None and (reason := self._describe_mismatch(incoming)):
+        if current.next_rule is None and (reason := self._describe_mismatch(state.configured_rule)):
             return reason
         # Deleted nodes are not waited for: by deleting them, an administrator confirms that they are off.
         staying = {*incoming.members} & {*state.configured_rule.members}
         absent = [pnn for pnn in current.rule.members if pnn in staying and pnn not in connected]
-        if absent:
+        if absent and not self._may_do_without_absent(current, incoming):
             return (
                 f"node {_format_pnns(absent)} has to agree and cannot be reached; "
                 "start it, or delete it if it is gone for good"
@@ -176,6 +188,16 @@ class JointQuorum:
         if incoming.quorum is Quorum.LOCK and not self._lock.is_held:
             return "the leader does not hold the cluster lock"
         return ""
+
+    def _may_do_without_absent(self, current: QuorumConfig, incoming: QuorumRule) -> bool:
+        """True if the same nodes change from a majority to the lock, and a majority has the last step.
+
+        The absent nodes then have no majority without a node that tells them of the change.
+        """
+        if (current.rule.quorum, incoming.quorum) != (Quorum.MAJORITY, Quorum.LOCK) or current.rule.arbiter:
+            return False
+        informed = set(self._capable_nodes()).difference(self._nodes_without(current))
+        return incoming.members == current.rule.members and current.rule.is_met_by(informed)
 
     def _describe_mismatch(self, configured: QuorumRule) -> str:
         """Which nodes are configured with another quorum, "" if none is."""

@@ -239,7 +239,10 @@ class Recovery:
         await self._recover_databases(rebuild, attempt.nodes, attempt.generation)
 
     async def _change_quorum(self, attempt: Attempt, rebuild: Rebuild) -> None:
+        was_by_lock = self._state.policy.lock_is_quorum
         await self._joint_quorum.change(rebuild, attempt.nodes)
+        if not was_by_lock:
+            await self._continuity.record_absence(attempt.generation, attempt.nodes)
 
     async def _resume(self, attempt: Attempt, rebuild: Rebuild) -> None:
         await rebuild.call_all(attempt.nodes, Control.SET_RECMODE, U32.pack(RecoveryMode.NORMAL))

@@ -76,6 +76,10 @@ class StaleCopies:
         self._report(None)
         return ""
 
+    def give_up_absent(self) -> None:
+        """An administrator has forced the quorum, so the next recovery waits for no absent node."""
+        self._is_accepted = not are_databases_lost(data_statuses(self._state))
+
     def reconcile(self) -> None:
         """End the wait and the administrator's override when this node serves, or another one does."""
         state = self._state

@@ -8,7 +8,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from ctdbpy.core.quorum import QuorumConfig, parse_quorum_config
+from ctdbpy.core.quorum import QuorumConfig, Removal, parse_quorum_config, parse_removal
 from ctdbpy.daemon.files.start_files import DaemonFile
 
 log = logging.getLogger("ctdbpy.daemon")
@@ -26,12 +26,14 @@ class QuorumFile:
         self.path = state / f"quorum.{pnn}"
         self.file = DaemonFile(self.path, _MODE)
         self._address = address
+        #: After `read`: the file says that the cluster has deleted this node.
+        self.removal: Removal | None = None
 
     def read(self) -> QuorumConfig | None:
         """Return the configuration, or None if there is no valid one. Logs why a file is ignored."""
         try:
             data = self.path.read_bytes()
-            address, config = _parse(data)
+            address, config, removal = _parse(data)
         except FileNotFoundError:
             return None
         except (OSError, UnicodeDecodeError) as error:
@@ -44,6 +46,7 @@ class QuorumFile:
             return None
         else:
             self.file.expect(data)
+            self.removal = removal
         return config
 
     def write(self, text: str) -> str:
@@ -65,7 +68,15 @@ def stored_members(state: Path) -> set[int]:
     return members
 
 
-def _parse(data: bytes) -> tuple[str, QuorumConfig | None]:
+def stored_address(state: Path, pnn: int) -> str:
+    """The address with which node `pnn` has written its quorum file here, "" if that is not known."""
+    try:
+        return _parse(QuorumFile(state, pnn, "").path.read_bytes())[0]
+    except (OSError, UnicodeDecodeError):
+        return ""
+
+
+def _parse(data: bytes) -> tuple[str, QuorumConfig | None, Removal | None]:
     lines = [line for line in data.decode().splitlines() if not line.startswith("#")]
-    address, text = (*lines, "", "")[:2]
-    return address, parse_quorum_config(text)
+    address, text, removal = (*lines, "", "", "")[:3]
+    return address, parse_quorum_config(text), parse_removal(removal)

@@ -40,6 +40,8 @@ _FLAG_CODES: Final = {
 DATA_WAITS: Final = (codes.DATABASES_STALE, codes.DATABASES_LOST, codes.SITE_MAY_BE_PROMOTED)
 #: The leader reports one of these while it does not begin a recovery.
 _RECOVERY_WAITS: Final = (codes.WAITING_FOR_FENCE, *DATA_WAITS)
+#: The files delete nodes, and so no node can lead.
+_DELETIONS: Final = (codes.NODE_REMOVED, codes.QUORUM_COUNTS_DELETED)
 _LOCK_IS_UNUSABLE: Final = (
     codes.LOCK_FAILING,
     codes.LOCK_TIMEOUT,
@@ -238,6 +240,9 @@ def _summary(snapshot: Snapshot) -> str:
 @check(Snapshot, Scope.STATUS)
 def _check_outage(snapshot: Snapshot) -> Iterator[Finding]:
     """No reachable node serves records."""
+    if removals := snapshot.reported(snapshot.pnn, TROUBLE, codes.NODE_REMOVED):
+        yield finding(removals[0], node=snapshot.pnn)
+        return
     if not _is_interrupted(snapshot):
         return
     if _is_ordinary_recovery(snapshot):
@@ -264,7 +269,7 @@ def _is_interrupted(snapshot: Snapshot) -> bool:
 
 def _is_ordinary_recovery(snapshot: Snapshot) -> bool:
     """True for a recovery that has just begun, if no node knows anything that keeps it from ending."""
-    obstacles = (*_RECOVERY_WAITS, *_LOCK_IS_UNUSABLE, codes.RECOVERIES_FAIL, codes.WRONG_MTU)
+    obstacles = (*_DELETIONS, *_RECOVERY_WAITS, *_LOCK_IS_UNUSABLE, codes.RECOVERIES_FAIL, codes.WRONG_MTU)
     return (
         snapshot.recovering_s is not None
         and snapshot.recovering_s < TRANSIENT_S
@@ -286,7 +291,7 @@ def _why_no_service(snapshot: Snapshot) -> Condition:
         return codes.ALL_NODES_INACTIVE(node=_first_to_resume(snapshot))
     if snapshot.leader is None and (mtu := snapshot.reported(snapshot.pnn, TROUBLE, codes.WRONG_MTU)):
         return mtu[0]
-    if waits := [each for code in _RECOVERY_WAITS for each in _warnings(snapshot, code)]:
+    if waits := [each for code in (*_DELETIONS, *_RECOVERY_WAITS) for each in _warnings(snapshot, code)]:
         return waits[0]
     pnns = sorted(snapshot.active, key=lambda pnn: pnn != snapshot.pnn)
     suspensions = [each for pnn in pnns for each in _suspensions(snapshot, pnn)]
@@ -550,7 +555,8 @@ def _check_node_warnings(snapshot: Snapshot) -> Iterator[Finding]:
         if each.kind == TROUBLE and _is_relevant(snapshot, each.pnn, condition := condition_of(each)):
             by_condition.setdefault(condition, []).append(each)
     for condition, reasons in by_condition.items():
-        if condition.code in DATA_WAITS or (condition.code in _RECOVERY_WAITS and condition in named):
+        is_named = condition.code in (*_DELETIONS, *_RECOVERY_WAITS) and condition in named
+        if condition.code in DATA_WAITS or is_named:
             continue
         pnns = tuple(sorted({each.pnn for each in reasons}))
         found = finding(

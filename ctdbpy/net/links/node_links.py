@@ -31,6 +31,7 @@ from contextlib import suppress
 from typing import Final
 
 from ctdbpy.errors import HostError
+from ctdbpy.net.links.deleted_nodes import DeletedNodes
 from ctdbpy.net.links.errno_hints import explain_close, explain_errno
 from ctdbpy.net.links.handshakes import perform_handshake, send_ready
 from ctdbpy.net.links.listener import BACKLOG
@@ -44,6 +45,7 @@ from ctdbpy.net.links.source_ports import PRIVILEGED_PORTS
 from ctdbpy.net.links.tcp_info import tcp_info
 from ctdbpy.net.links.tls import HandshakeError, TlsConnection
 from ctdbpy.wire.cluster_keys import ClusterKey
+from ctdbpy.wire.deletions import DeletionNotice
 from ctdbpy.wire.link_security import LinkSecurity, LinkStates
 from ctdbpy.wire.mtu import MtuFault
 from ctdbpy.wire.timeouts import link_allowance_s
@@ -102,6 +104,7 @@ class NodeLinks:
     probe(pnn): send something over the link, so that the kernel finds out if it is dead.
     unanswered(link_id): consecutive unanswered TCP retransmissions or probes on this connection.
     link_fd, ask_to_probe, on_mtu_fault: see `PathMtu`.
+    get_notice, on_notice: see `DeletedNodes`.
     only_privileged: refuse connections from unprivileged source ports.
     spawn(name, coroutine): the daemon's function to start a task.
     """
@@ -125,6 +128,8 @@ class NodeLinks:
         link_fd: Callable[[int], int],
         ask_to_probe: Callable[[int, int], None],
         on_mtu_fault: Callable[[int, MtuFault | None], None],
+        get_notice: Callable[[], DeletionNotice | None],
+        on_notice: Callable[[int, DeletionNotice], None],
         log: Callable[[str], None],
         spawn: Callable[..., asyncio.Task[None]],
         only_privileged: bool = False,
@@ -160,8 +165,15 @@ class NodeLinks:
             on_fault=on_mtu_fault,
             spawn=spawn,
         )
+        self._deleted_nodes = DeletedNodes(
+            own_address, port, get_notice=get_notice, on_notice=on_notice, spawn=spawn
+        )
         self._pending = PendingAccepts(
-            self._start_handshake, self._handle_identified, self.path_mtu.handle_probe, self._log_ignored
+            self._start_handshake,
+            self._handle_identified,
+            self.path_mtu.handle_probe,
+            self._handle_deletions,
+            self._log_ignored,
         )
         self._next_link_id = 1
         self._owners: dict[int, tuple[int, bool]] = {}
@@ -340,6 +352,7 @@ class NodeLinks:
                 UNTRUSTED_LOG_INTERVAL_S,
             )
             connection.close()
+            self._deleted_nodes.notify(address)
             return
         if self._only_privileged and port >= PRIVILEGED_PORTS:
             self._limited_log.log(
@@ -363,6 +376,16 @@ class NodeLinks:
         if not peer.outgoing:
             # The node is up, so skip the backoff.
             peer.retry_now.set()
+
+    def _handle_deletions(self, pending: PendingAccept) -> None:
+        """A notice is believed on the same terms as a link. Any program may send one beside a link."""
+        if self._peers[pending.pnn].is_up:
+            return
+        is_required = self._security.is_required
+        if cause := self._deleted_nodes.receive(pending.pnn, pending.connection, needs_signature=is_required):
+            self._limited_log.log(
+                f"node {pending.pnn} may have deleted this node: {cause}", UNTRUSTED_LOG_INTERVAL_S
+            )
 
     def _await_first_packet(self, pending: PendingAccept) -> None:
         """Give a new connection some time to identify itself."""
@@ -487,6 +510,7 @@ class NodeLinks:
         Established links stay up. Unencrypted ones are upgraded if the peer has one of the keys.
         """
         self._security.set_keys(keys)
+        self._deleted_nodes.set_keys(keys)
         self._renegotiate()
 
     def set_security(self, setting: LinkSecurity) -> None:

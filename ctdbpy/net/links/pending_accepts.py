@@ -20,6 +20,7 @@ from ctdbpy.errors import ProtocolError
 from ctdbpy.net.links.handshakes import TLS_PREFIX
 from ctdbpy.net.links.source_ports import PRIVILEGED_PORTS
 from ctdbpy.net.links.tls import TlsConnection
+from ctdbpy.wire import deletions
 from ctdbpy.wire.constants import HEADER_SIZE, PACKET_ALIGNMENT, Operation
 from ctdbpy.wire.mtu import MARK
 from ctdbpy.wire.packets import peek_header
@@ -70,6 +71,7 @@ class PendingAccepts:
     on_hello(pending): a TLS handshake begins.
     on_identified(pending): its first packet has arrived.
     on_mtu_probe(pending, head): it is a probe or report of `net.links.path_mtu`, and is closed afterwards.
+    on_deletions(pending): it has a notice for `net.links.deleted_nodes`, and is closed afterwards.
     on_rejected(pending, reason): it was closed, and was not the node's daemon.
     """
 
@@ -78,11 +80,13 @@ class PendingAccepts:
         on_hello: Callable[[PendingAccept], None],
         on_identified: Callable[[PendingAccept], None],
         on_mtu_probe: Callable[[PendingAccept, bytes], None],
+        on_deletions: Callable[[PendingAccept], None],
         on_rejected: Callable[[PendingAccept, str], None],
     ) -> None:
         self._on_hello = on_hello
         self._on_identified = on_identified
         self._on_mtu_probe = on_mtu_probe
+        self._on_deletions = on_deletions
         self._on_rejected = on_rejected
         self._waiting: dict[int, list[PendingAccept]] = {}
 
@@ -178,6 +182,10 @@ class PendingAccepts:
             self._forget(pending)
             with pending.connection:
                 self._on_mtu_probe(pending, head)
+        elif head.startswith(deletions.MARK):
+            self._forget(pending)
+            with pending.connection:
+                self._on_deletions(pending)
         elif problem := header_error(head, pending.pnn):
             self.reject(pending, problem)
         else:

@@ -121,6 +121,8 @@ def test_our_own_numbers_are_far_from_upstreams() -> None:
         "GET_COPY": 0x43540040,
         "SET_HISTORY": 0x43540041,
         "ACCEPT_STALE": 0x43540042,
+        "RETIRE": 0x43540050,
+        "FORCE_QUORUM": 0x43540051,
         "GET_KEPT_COPIES": 0x43540043,
         "DISMISS_KEPT_COPIES": 0x43540044,
         "CHECK_HEALTH": 0x43540060,

@@ -10,7 +10,7 @@ from ctdbpy.cli.compat.ctdb.nodes_file import nodes_file
 from ctdbpy.cli.compat.ctdb.tool import CommandFailed, Tool, parse_number, warn
 from ctdbpy.client.connection import NoDaemon, TimeUp
 from ctdbpy.client.nodes import connected
-from ctdbpy.client.quorum import why_not_reload
+from ctdbpy.client.quorum import why_no_quorum, why_not_reload
 from ctdbpy.config.schema.nodes import ConfiguredNode
 from ctdbpy.errors import ClientError
 from ctdbpy.maintenance import records
@@ -146,6 +146,8 @@ def do_reloadnodes(tool: Tool, *_ignored: str) -> int:
         warn("You MUST fix failed nodes manually!")
     with tool.on_error("Failed to enable recoveries"):
         tool.all_nodes.hold_up(SRVID_DISABLE_RECOVERIES, reachable, 0)
+    if problem := why_no_quorum(tool.connection, tool.nodes):
+        warn(f"WARNING: No node serves: {problem}")
     return 0
 
 

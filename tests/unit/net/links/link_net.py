@@ -20,6 +20,7 @@ from ctdbpy.net.links.node_links import NodeLinks
 from ctdbpy.net.links.tcp_info import unanswered
 from ctdbpy.net.links.tls import TlsConnection
 from ctdbpy.wire.cluster_keys import ClusterKey
+from ctdbpy.wire.deletions import DeletionNotice
 from ctdbpy.wire.link_security import LinkSecurity, LinkStates
 from ctdbpy.wire.mtu import MtuFault
 from ctdbpy.wire.packets import ReqKeepalive, ReqMessage, decode
@@ -69,6 +70,8 @@ class Node:
         self.read = b""
         self.unanswered = 0
         self.mtu_faults: dict[int, MtuFault | None] = {}
+        self.notice = None
+        self.notices = []
         self.start(keys=keys, security=security)
 
     def start(
@@ -98,6 +101,8 @@ class Node:
                 pnn, message(self.pnn, SRVID_PROBE_PATH, suspect.to_bytes(4, "little"))
             ),
             on_mtu_fault=self._mtu_fault,
+            get_notice=lambda: self.notice,
+            on_notice=self._on_notice,
             log=self._log,
             spawn=self._spawn,
             only_privileged=only_privileged,
@@ -188,6 +193,10 @@ class Node:
     def _mtu_fault(self, pnn: int, fault: MtuFault | None) -> None:
         self.mtu_faults[pnn] = fault
         self._note("")
+
+    def _on_notice(self, pnn: int, notice: DeletionNotice) -> None:
+        self.notices.append((pnn, notice))
+        self._note(f"notice {pnn}")
 
     def _log(self, text: str) -> None:
         self.logged.append(text)
