@@ -46,6 +46,7 @@ def main() -> int:
     parser.add_argument("--watchdogs", action="store_true", help="each node has a watchdog")
     parser.add_argument("--disks", action="store_true", help="nodes have a disk heartbeat")
     parser.add_argument("--resizing", action="store_true", help="nodes are added and removed")
+    parser.add_argument("--majority", action="store_true", help="the quorum is a majority, even of two nodes")
     parser.add_argument(
         "--odd-locks",
         action=argparse.BooleanOptionalAction,

@@ -93,8 +93,7 @@ class SimCluster(Testbed):
         # Wait until the last fault has taken effect, and until pauses are over.
         self.world.run(1.0)
         self.world.run_until(lambda: not any(node.is_blocked for node in self.nodes), CONVERGE_TIMEOUT_S)
-        # A node that still shuts down could not be booted yet.
-        self.world.run_until(lambda: not any(map(_is_shutting_down, self.nodes)), CONVERGE_TIMEOUT_S)
+        self.await_shutdowns()
         if self.faults.administrator is not None:
             self.faults.administrator.finish()
         self.faults.heal()
@@ -121,6 +120,10 @@ class SimCluster(Testbed):
             checker.check_final_state()
         if self.standing_fault:
             TwoFaults(self, self.converge).compare()
+
+    def await_shutdowns(self) -> None:
+        """Wait for the nodes that still shut down. They could not be booted yet."""
+        self.world.run_until(lambda: not any(map(_is_shutting_down, self.nodes)), CONVERGE_TIMEOUT_S)
 
     def _converge_with_wrong_lock(self, change: Callable[[SimNode], None]) -> None:
         """Give one node another lock.

@@ -9,6 +9,7 @@ from dataclasses import asdict, dataclass, replace
 from random import Random
 from typing import Any, Final
 
+from ctdbpy.core.quorum import Quorum
 from ctdbpy.sim.cluster import SimCluster
 from ctdbpy.sim.machine.services import STANDING_FAULTS
 from ctdbpy.sim.smb.cluster import SmbCluster
@@ -46,6 +47,7 @@ _SWITCHES: Final = (
     "watchdogs",
     "disks",
     "resizing",
+    "majority",
     "everyday",
     "nesting",
     "pushes",
@@ -92,6 +94,8 @@ class RunSpec:
     pause_tolerance_s: int = 0
     #: SMB clients work while addresses move (`sim.smb`). `faults` is the number of episodes.
     smb: bool = False
+    #: The quorum is a majority, even of two nodes.
+    majority: bool = False
 
     @property
     def command(self) -> str:
@@ -263,6 +267,8 @@ def run(seed: int, *, nodes: int = 3, **options: Any) -> SimCluster:
 def _make_cluster(spec: RunSpec) -> SimCluster:
     options = asdict(spec)
     del options["faults"], options["bad"], options["smb"]
+    if options.pop("majority"):
+        options["quorum"] = Quorum.MAJORITY
     return (SmbCluster if spec.smb else SimCluster)(**options, long_timeouts=bool(spec.bad))
 
 

@@ -132,7 +132,7 @@ class Testbed:
             fencing: Lost nodes are fenced.
             watchdogs: Each node has a watchdog.
             disks: Nodes have a disk heartbeat. With `fencing`, lost nodes are first asked to self-fence.
-            resizing: Nodes are added and removed, and the quorum follows from their number.
+            resizing: Nodes are added and removed, and unless given, the quorum follows from their number.
             odd_locks: All nodes have a cluster lock, and at times some have a wrong one.
             remote: So many nodes, the last ones, are at another site.
             everyday: Settings and versions change, clocks jump, cables flap, and nodes join broken.
@@ -180,7 +180,9 @@ class Testbed:
         self._tunables = Tunables(pause_tolerance=pause_tolerance_s)
         for name, value in (*TUNABLES, *(LONG_TIMEOUTS if long_timeouts else ())):
             self._tunables = self._tunables.replaced(name, value)
-        self._quorum = None if resizing else self.quorum
+        self._quorum = quorum if resizing else self.quorum
+        has_shutdowns = resizing and (not only or "resize_by_shutdowns" in only)
+        self._falls_back_to_lock = has_shutdowns and not (quorum or arbiter or watchdogs or remote)
         self._addresses = [f"10.0.0.{pnn + 1}" for pnn in range(nodes)]
         self._public = tuple(
             inputs.PublicAddressEntry(f"192.0.2.{number + 1}", 24, (INTERFACE,))
@@ -351,6 +353,7 @@ class Testbed:
             self.disk,
         )
         node.arbiter = ARBITER_ADDRESS if self.arbiter else ""
+        node.falls_back_to_lock = self._falls_back_to_lock
         node.probes_parts = self.probes_parts
         node.on_vote = self._broadcast(Checker.on_vote)
         node.on_disk = partial(self._broadcast(Checker.on_disk_check), node)

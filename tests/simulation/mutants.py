@@ -23,6 +23,7 @@ from tests.simulation import (
     history_mistakes,
     mistakes,
     path_mistakes,
+    shrinking_mistakes,
     site_mistakes,
     survivor_mistakes,
 )
@@ -34,6 +35,7 @@ _OUT_AND_DEAD = ("isolate", "long_pause", "power", "restart", "revive")
 _FREEZES = ("long_pause", "isolate", "power", "revive")
 _CHANGES = ("resize_in_trouble", "lock_lost", "isolate", "restart")
 _TWO_SIDES = ("MinorityStops", "NoLostWrites", "DurableTransactions")
+_RIVALS = (*_TWO_SIDES, "OneLeader", "StaleNodesWait")
 _TWO_OWNERS = ("OneDmaster", "NoLostWrites", "RsnRises")
 _DIVERGING = ("blackout", "accept_stale", "isolate", "lock_lost", "revive")
 _UNDONE = ("StaleNodesWait", "NothingVanishes", "DurableTransactions")
@@ -55,6 +57,7 @@ class Mutant:
     watchdogs: bool = False
     disks: bool = False
     resizing: bool = False
+    majority: bool = False
     odd_locks: bool = False
     #: The first seed. Set if the seeds before it do not expose the mistake.
     first: int = 1
@@ -110,6 +113,7 @@ def hunt(mutant: Mutant) -> Verdict:
                     watchdogs=mutant.watchdogs,
                     disks=mutant.disks,
                     resizing=mutant.resizing,
+                    majority=mutant.majority,
                     odd_locks=mutant.odd_locks,
                     bad=mutant.bad,
                     nesting=mutant.nesting,
@@ -465,6 +469,56 @@ TABLE: tuple[Mutant, ...] = (
         2,
         fencing=True,
         first=102,
+    ),
+    *(
+        Mutant(name, patch, checkers, faults, resizing=True)
+        for name, patch, checkers, faults in (
+            (
+                "a deleted node has to agree",
+                shrinking_mistakes.a_deleted_node_has_to_agree,
+                ("Converges",),
+                ("resize_absent",),
+            ),
+            (
+                "the lock waits for absent nodes",
+                shrinking_mistakes.the_lock_waits_for_absent_nodes,
+                ("SurvivorServes",),
+                ("resize_by_shutdowns",),
+            ),
+            (
+                "a leaving node forgets the new quorum",
+                shrinking_mistakes.a_leaving_node_forgets_the_new_quorum,
+                _RIVALS,
+                ("resize_by_shutdowns", "resize_return"),
+            ),
+            (
+                "a forced quorum counts deleted nodes",
+                shrinking_mistakes.a_forced_quorum_counts_deleted_nodes,
+                ("SurvivorServes",),
+                ("resize_by_force",),
+            ),
+            (
+                "a removed node ignores the notice",
+                shrinking_mistakes.a_removed_node_ignores_the_notice,
+                _RIVALS,
+                ("resize_by_force",),
+            ),
+            (
+                "a removed node forgets the notice",
+                shrinking_mistakes.a_removed_node_forgets_the_notice,
+                _RIVALS,
+                ("resize_by_force", "resize_return"),
+            ),
+        )
+    ),
+    Mutant(
+        "a retiring node keeps its vote",
+        shrinking_mistakes.a_retiring_node_keeps_its_vote,
+        ("SurvivorServes",),
+        ("resize_retiring",),
+        nodes=2,
+        resizing=True,
+        majority=True,
     ),
     *(
         Mutant(name, patch, _TWO_SIDES, _CHANGES, 2, resizing=True, first=first)

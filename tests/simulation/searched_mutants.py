@@ -43,6 +43,13 @@ FINDS = {
     "an ancestor is kept": "2-lock rest first=stop",
     "the first path is left too late": "2-paths rest first=cut_first_one_way",
     "scanned records are only in memory": "3-opens rest first=crash steps=power",
+    "a deleted node has to agree": "3-shrinking rest first=remove_absent",
+    "the lock waits for absent nodes": "3-shrinking rest first=scale_down",
+    "a leaving node forgets the new quorum": "3-shrinking rest first=scale_down ends=return_apart",
+    "a retiring node keeps its vote": "2-shrinking rest first=retire",
+    "a forced quorum counts deleted nodes": "3-shrinking rest first=force",
+    "a removed node ignores the notice": "3-shrinking rest first=force ends=return",
+    "a removed node forgets the notice": "3-shrinking rest first=force ends=return ends=return_apart",
 }
 #: A checker or an invariant has to notice. Any other exception may only show that the mutant is outdated.
 _FOUND = re.compile(r"^FAILED: (\w+): .*?--replay ([^\n]*)", re.MULTILINE | re.DOTALL)

@@ -37,7 +37,10 @@ class SameFailover(Checker):
 
 
 class SurvivorServes(Checker):
-    """Of two nodes, one serves when the other is lost, and again after its own restart, stop or drain."""
+    """Of two nodes, one serves when the other is lost, and again after its own restart, stop or drain.
+
+    The same holds for the nodes that remain when a cluster shrinks.
+    """
 
     def on_waited(self, after: str, *, has_worked: bool) -> None:
         """Clients have tried to commit for as long as a failover may take."""

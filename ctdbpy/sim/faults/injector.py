@@ -78,7 +78,14 @@ DISK_FAULTS: Final = (
     ("lost_twice", 6),
 )
 #: Only in runs in which the number of nodes changes.
-RESIZING_FAULTS: Final = (("resize", 15), ("resize_in_trouble", 15))
+RESIZING_FAULTS: Final = (
+    ("resize", 15),
+    ("resize_in_trouble", 15),
+    ("resize_absent", 5),
+    ("resize_retiring", 4),
+    ("resize_by_shutdowns", 8),
+    ("resize_return", 6),
+)
 #: Only in runs in which nodes may have different cluster locks.
 ODD_LOCK_FAULTS: Final = (
     ("unmount", 8),
@@ -113,6 +120,8 @@ PART_FAULTS: Final = (("dead_disk", 5), ("dead_port", 3), ("lossy_port", 4))
 OPEN_FAULTS: Final = (("drain", 10),)
 #: In any run that names them with `--only`.
 RARE_FAULTS: Final = (("upgrade", 4), ("intrude", 4), ("leave", 4), ("clock_jump", 4), ("cut_in_commit", 4))
+#: The same, if the number of nodes changes.
+RARE_RESIZING_FAULTS: Final = (("resize_by_force", 8),)
 #: Faults in a recovery happen within this time after its start. A recovery takes a few tens of milliseconds.
 WITHIN_RECOVERY_S: Final = 0.05
 #: Longer than two runs of vacuuming, and than the return of a remote node.
@@ -149,7 +158,7 @@ class FaultInjector:
         if cluster.disk is not None:
             known += DISK_FAULTS
         if self.administrator is not None:
-            known += RESIZING_FAULTS
+            known += RESIZING_FAULTS + (RARE_RESIZING_FAULTS if only else ())
         if cluster.arbiter is not None:
             known += ARBITER_FAULTS + (("resize_arbiter", 15),) * (self.administrator is not None)
         if cluster.has_odd_locks:

@@ -8,8 +8,10 @@ removed one may start again with its old files.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Final
 
+from ctdbpy.sim.faults.shrinking import TOLD_AFTER_S, Shrinking
 from ctdbpy.sim.machine.arbiter import ADDRESS as ARBITER_ADDRESS
 from ctdbpy.sim.machine.node import SimNode
 from ctdbpy.sim.testbed import Testbed
@@ -30,6 +32,12 @@ IMMEDIATE_PROBABILITY: Final = 0.5
 #: How likely a removed node starts again by mistake, and for how long.
 STRAY_BOOT_PROBABILITY: Final = 0.3
 STRAY_UPTIME_S: Final = (0.5, 4.0)
+#: In a run that has only these faults, nothing disturbs a cluster while it shrinks. So it has to serve on.
+CALM_FAULTS: Final = frozenset(
+    {"resize_absent", "resize_retiring", "resize_by_shutdowns", "resize_by_force", "resize_return", "revive"}
+)
+#: The time that it has for that.
+SHRINK_TIMEOUT_S: Final = 30.0
 
 
 class Administrator:
@@ -46,6 +54,8 @@ class Administrator:
         self._is_over = False
         #: Until then a node that is being removed may still run, so no file without it is spread.
         self._removal_ends_s = 0.0
+        self.shrinking = Shrinking(cluster, self._file)
+        self._is_calm = bool(cluster.only_faults) and CALM_FAULTS.issuperset(cluster.only_faults)
 
     def resize(self) -> None:
         """Add or remove a node.
@@ -53,11 +63,11 @@ class Administrator:
         As with the real tools, all nodes must have agreed on the last change before.
         """
         present = self._cluster.history.present
-        if self._world.now_s < self._removal_ends_s:
+        if self._world.now_s < self._removal_ends_s or self.shrinking.is_busy:
             return
         if not all(self._has_current_config(node) for node in present if node.is_up):
             return
-        grows = len(present) < NODES_MAX if len(present) == NODES_MIN else self._world.random.random() < 0.5
+        grows = len(present) < NODES_MAX if len(present) <= NODES_MIN else self._world.random.random() < 0.5
         if grows and len(present) < NODES_MAX:
             self._grow()
         elif sum(node.is_up for node in present) > NODES_MIN:
@@ -79,9 +89,55 @@ class Administrator:
             self._distribute_file()
             self._interrupts_next_change = self._world.random.random() < 0.5
 
+    def resize_absent(self) -> None:
+        """Remove a node that is off. That may leave only one."""
+        self._remove_with(self.shrinking.remove_absent, self.shrinking.may_lose)
+
+    def resize_retiring(self) -> None:
+        """Remove a node that runs. The others may have a majority only with it."""
+        self._remove_with(self.shrinking.retire, self.shrinking.may_remove)
+
+    def resize_by_shutdowns(self) -> None:
+        """Shut down all nodes but one. Sometimes the change to the cluster lock is interrupted."""
+        last = self._world.random.choice(self._cluster.history.present)
+        if last.falls_back_to_lock and self.shrinking.may_keep_only(last):
+            self.shrinking.scale_down(last)
+            self._interrupts_next_change = not self._is_calm and self._world.random.random() < 0.5
+            self._expect_service("all other nodes were shut down")
+
+    def resize_by_force(self) -> None:
+        """Force the quorum of one node. The lost majority then returns, and is told."""
+        last = self._world.random.choice(self._cluster.history.present)
+        if self._is_calm and self.shrinking.may_keep_only(last):
+            self.shrinking.force(last)
+            self._expect_service("the quorum was forced")
+            self.shrinking.boot_removed()
+            self._world.run(2 * TOLD_AFTER_S)
+
+    def resize_return(self) -> None:
+        """Start the nodes that are off or removed, where they reach only each other."""
+        if self.shrinking.may_return_apart():
+            self.shrinking.boot_apart()
+
+    def _remove_with(self, action: Callable[[SimNode], None], is_possible: Callable[[SimNode], bool]) -> None:
+        node = self._world.random.choice(self._cluster.history.present)
+        if is_possible(node):
+            action(node)
+            self._expect_service(f"node {node.pnn} was removed")
+
+    def _expect_service(self, after: str) -> None:
+        """Run a calm cluster until its action is over, and it serves."""
+        if self._is_calm:
+            self._world.run_until(lambda: not self.shrinking.is_busy, SHRINK_TIMEOUT_S)
+            # A node serves a moment longer than it has its quorum.
+            self._world.run(TOLD_AFTER_S)
+            present = self._cluster.history.present
+            serves = self._world.run_until(lambda: any(each.is_serving for each in present), SHRINK_TIMEOUT_S)
+            self._cluster.survivor_serves.on_waited(after, has_worked=serves)
+
     def on_quorum_config(self, node: SimNode) -> None:
         """A node has been told a new quorum config. The others may not know it yet."""
-        if not self._interrupts_next_change:
+        if not self._interrupts_next_change or len(self._cluster.history.present) == 1:
             return
         self._interrupts_next_change = False
         random = self._world.random
@@ -105,6 +161,7 @@ class Administrator:
     def finish(self) -> None:
         """Give every node the newest file and have it loaded."""
         self._interrupts_next_change, self._is_over = False, True
+        self.shrinking.cancel()
         for node in self._cluster.nodes:
             if node.is_removed and node.is_up:
                 node.crash("is shut down for good")

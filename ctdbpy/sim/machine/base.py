@@ -79,6 +79,9 @@ class Machine(ABC):
     def receive_datagram(self, source: int, data: bytes) -> None: ...
 
     @abstractmethod
+    def refuse_stranger(self, stranger: Machine) -> None: ...
+
+    @abstractmethod
     def _on_resume(self) -> None: ...
 
     @property

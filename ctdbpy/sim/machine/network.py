@@ -273,8 +273,10 @@ class Network:
         reachable = self.mtus.admits(source, target) and reachable
         if reachable and answers and not (self._refused_s and self._is_refused(source, target)):
             self._connect(node, peer, is_answer=is_answer)
-        else:
-            node.later(RETRY_S, lambda: self._try_connect(source, target))
+            return
+        if reachable and peer.is_up and not peer.is_blocked and source not in peer.peers:
+            peer.refuse_stranger(node)
+        node.later(RETRY_S, lambda: self._try_connect(source, target))
 
     def _connect(self, node: Machine, peer: Machine, *, is_answer: bool) -> None:
         old = self._connection(node.pnn, peer.pnn)

@@ -15,8 +15,9 @@ from random import Random
 from ctdbpy.core import effects, inputs
 from ctdbpy.core.dispatch import HostPort, execute_effect
 from ctdbpy.core.effects import SendMessage
+from ctdbpy.core.membership.deletions import deletion_notice
 from ctdbpy.core.node import Node
-from ctdbpy.core.quorum import parse_quorum_config
+from ctdbpy.core.quorum import parse_quorum_config, parse_removal
 from ctdbpy.core.state import FoundDatabase, NodeConfig, Quorum
 from ctdbpy.engine import engine as upcalls
 from ctdbpy.sim.machine.addresses import SimAddresses
@@ -73,6 +74,8 @@ class SimNode(Machine):
         self._quorum = quorum
         #: The arbiter's address in this node's files, "" if they have none.
         self.arbiter = ""
+        #: It has upstream's files, and these do not set the quorum.
+        self.falls_back_to_lock = False
         #: Called when this node has got the arbiter's vote, or its renewal.
         self.on_vote: Callable[[SimNode], None] = lambda _node: None
         #: The node was removed from the nodes file, so checkers do not expect it to run.
@@ -143,6 +146,7 @@ class SimNode(Machine):
         self.on_client.clear()
         self.records = MemoryRecords(self.pnn, self.local_disk.databases)
         found = tuple(FoundDatabase(name) for name in sorted(self.local_disk.databases))
+        agreed, _, removal = self.quorum_config.partition("\n")
         config = NodeConfig(
             self.pnn,
             self.nodes_file(),
@@ -153,7 +157,9 @@ class SimNode(Machine):
             public_addresses=self.public_addresses,
             quorum=self.configured_quorum,
             arbiter=self.arbiter,
-            quorum_config=parse_quorum_config(self.quorum_config),
+            quorum_config=parse_quorum_config(agreed),
+            removal=parse_removal(removal),
+            falls_back_to_lock=self.falls_back_to_lock,
             cluster_lock="simulated" if self._has_lock or self._lock.is_used_with_majority else "",
             has_fence_devices=self._has_fence_devices,
             watchdog_ms=round(self.watchdog.timeout_s * 1000) if self.watchdog is not None else 0,
@@ -257,6 +263,11 @@ class SimNode(Machine):
 
     def _on_resume(self) -> None:
         self.guard.resume()
+
+    def refuse_stranger(self, stranger: Machine) -> None:
+        """A machine that is not in this node's files has connected. It gets the notice of deleted nodes."""
+        if notice := deletion_notice(self.node.state):
+            stranger.post(inputs.DeletionsReported(self.pnn, notice))
 
     def receive_datagram(self, source: int, data: bytes) -> None:
         """A datagram has arrived at this machine."""

@@ -83,6 +83,7 @@ SMALL: Final = _table(
     "2-arbiter rest first=nodes,links,arbiter",
     "3-majority rest first=nodes,links",
     "3-majority-lock rest first=lock",
+    "3-shrinking rest first=shrinking",
 )
 #: About 40 minutes of CPU time on a slow core, half of that for `3-opens`.
 FULL: Final = _table(
@@ -116,4 +117,7 @@ FULL: Final = _table(
     "2-paths cold first=paths",
     "3-paths rest first=paths",
     "3-paths rest first=first_switch ends=cut_second_one_way,power,restart",
+    "2-shrinking rest first=retire changes=power,restart,cut ends=return_apart",
+    "3-shrinking rest first=shrinking ends=shrinking ends=return,return_apart",
+    "3-shrinking rest first=remove_absent,scale_down changes=power,restart,isolate ends=return_apart",
 )

@@ -42,6 +42,7 @@ def list_moves(path: Path, choice: Choice, only: Collection[str] = FAULTS) -> li
         if name in only and (path.setup.has_lock or not fault.needs_lock)
         if path.setup.has_arbiter or not fault.needs_arbiter
         if path.setup.has_second_path or not fault.needs_second_path
+        if path.setup.shrinks or not fault.needs_shrinking
         if name != "repair" or any(move.name in FAULTS for move in path.moves)
         for pnns in fault.target.instances(len(path.nodes))
     ]

@@ -12,6 +12,7 @@ from typing import Final
 from ctdbpy.sim.cluster import SimCluster
 from ctdbpy.sim.faults.arbiter import ArbiterFaults
 from ctdbpy.sim.faults.lost_disks import LostDisks
+from ctdbpy.sim.faults.shrinking import Shrinking
 from ctdbpy.sim.machine.locks import SimClusterLock
 from ctdbpy.sim.machine.node import SimNode
 from ctdbpy.sim.machine.second_path import FIRST, SECOND
@@ -60,6 +61,7 @@ class Fault:
     needs_lock: bool = False
     needs_arbiter: bool = False
     needs_second_path: bool = False
+    needs_shrinking: bool = False
     #: It only delays the answers of the lock's storage.
     is_lock_delay: bool = False
     #: The cluster need not serve until the repair.
@@ -100,6 +102,21 @@ def _path_fault(target: FaultTarget, path: int) -> Fault:
         cluster.paths.cut(path, pairs[:1] if target is FaultTarget.PATH else pairs)
 
     return Fault(target, inject, needs_second_path=True)
+
+
+def _shrinking_fault(
+    target: FaultTarget, inject: Callable[..., None], is_possible: Callable[..., bool]
+) -> Fault:
+    def shrinking(cluster: SimCluster) -> Shrinking:
+        assert cluster.faults.administrator is not None
+        return cluster.faults.administrator.shrinking
+
+    return Fault(
+        target,
+        lambda cluster, *nodes: inject(shrinking(cluster), *nodes),
+        lambda cluster, *nodes: is_possible(shrinking(cluster), *nodes),
+        needs_shrinking=True,
+    )
 
 
 def _is_not_last(cluster: SimCluster, node: SimNode) -> bool:
@@ -195,6 +212,14 @@ _PATH_FAULTS: Final = {
     "first_switch": _path_fault(FaultTarget.CLUSTER, FIRST),
     "second_switch": _path_fault(FaultTarget.CLUSTER, SECOND),
 }
+_SHRINKING_FAULTS: Final = {
+    "remove_absent": _shrinking_fault(FaultTarget.NODE, Shrinking.remove_absent, Shrinking.may_lose),
+    "retire": _shrinking_fault(FaultTarget.NODE, Shrinking.retire, Shrinking.may_remove),
+    "scale_down": _shrinking_fault(FaultTarget.NODE, Shrinking.scale_down, Shrinking.may_keep_only),
+    "force": _shrinking_fault(FaultTarget.NODE, Shrinking.force, Shrinking.may_keep_only),
+    "return": _shrinking_fault(FaultTarget.CLUSTER, Shrinking.boot_removed, Shrinking.may_return),
+    "return_apart": _shrinking_fault(FaultTarget.CLUSTER, Shrinking.boot_apart, Shrinking.may_return_apart),
+}
 #: A bound may name a group instead of its faults.
 GROUPS: Final = {
     "nodes": _NODE_FAULTS,
@@ -203,6 +228,7 @@ GROUPS: Final = {
     "data": _DATA_FAULTS,
     "arbiter": _ARBITER_FAULTS,
     "paths": _PATH_FAULTS,
+    "shrinking": _SHRINKING_FAULTS,
     "repair": {"repair": Fault(FaultTarget.CLUSTER, lambda cluster: cluster.faults.heal())},
 }
 FAULTS: Final = {name: fault for group in GROUPS.values() for name, fault in group.items()}

@@ -48,6 +48,8 @@ class Topology:
     has_arbiter: bool = False
     #: It has two networks, and the default PauseTolerance, within which the traffic moves.
     has_second_path: bool = False
+    #: Nodes can be removed. With a lock, the quorum is `auto`, as in upstream's files.
+    shrinks: bool = False
 
 
 SETUPS: Final = {
@@ -60,6 +62,8 @@ SETUPS: Final = {
     "3-opens": Topology(3, Quorum.LOCK, has_opens=True),
     "2-paths": Topology(2, Quorum.LOCK, has_second_path=True),
     "3-paths": Topology(3, Quorum.MAJORITY, has_lock=False, has_second_path=True),
+    "2-shrinking": Topology(2, Quorum.MAJORITY, has_lock=False, shrinks=True),
+    "3-shrinking": Topology(3, Quorum.MAJORITY, shrinks=True),
 }
 #: cold: all nodes boot at once, for the first time. rest: they serve, and have committed two transactions.
 STARTS: Final = ("cold", "rest")
@@ -94,7 +98,8 @@ class Path(SimCluster):
         super().__init__(
             0,
             nodes=self.setup.nodes,
-            quorum=self.setup.quorum,
+            quorum=None if self.setup.shrinks and self.setup.has_lock else self.setup.quorum,
+            resizing=self.setup.shrinks,
             files=self.setup.has_files,
             arbiter=self.setup.has_arbiter,
             second_path=self.setup.has_second_path,
@@ -194,6 +199,9 @@ class Path(SimCluster):
         self._is_healed = True
         for client in self._clients:
             client.is_stopped = True
+        if self.faults.administrator is not None:
+            self.faults.administrator.finish()
+            self.await_shutdowns()
         self.faults.heal()
         self.world.run_until(
             lambda: self._is_answered() and not self.convergence_blockers(), CONVERGE_TIMEOUT_S
@@ -219,7 +227,7 @@ class Path(SimCluster):
                 f"too few nodes have served in the last {HOLD_S / 2} s before the repair"
             )
         is_hit = any(move.numbers == (first.leader,) for move in faults)
-        if self.arbiter is not None:
+        if self.arbiter is not None or self.setup.shrinks:
             # The leader of two has no majority from the loss of the other node until it has the vote.
             is_hit = any(not move.name.startswith("arbiter") for move in faults)
         if not is_hit and self.nodes[first.leader].node.state.leadership != first:
@@ -238,7 +246,8 @@ class Path(SimCluster):
     def _poll(self) -> None:
         # The holder of the lock may serve alone, but not because it loses large packets.
         by_majority = self.quorum is Quorum.MAJORITY or (self.network.mtus.limits and len(self.nodes) > 2)
-        needed = len(self.nodes) // 2 + 1 if by_majority and self.arbiter is None else 1
+        is_alone_enough = self.arbiter is not None or self.setup.shrinks
+        needed = len(self.nodes) // 2 + 1 if by_majority and not is_alone_enough else 1
         if sum(node.is_serving for node in self.nodes) >= needed:
             self._served_s = self.world.now_s
         if not self._is_healed:
