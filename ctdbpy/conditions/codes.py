@@ -1208,7 +1208,7 @@ MOUNT_GONE: Final = _code(
     _WARNING,
     "'{mount_point}' is not mounted any more; mount it again, or restart ctdbpyd to do without",
     "A mount that worked before a fault has disappeared.",
-    "mount that file system; the node then returns by itself",
+    "mount that file system, or remove what is served from it; the node then returns by itself",
     subject="mount_point",
 )
 

@@ -736,9 +736,13 @@ class WarningChanged:
 
 @dataclass(frozen=True, slots=True)
 class StorageProbed:
-    """The answer to `effects.ProbeStorage`; `mounts` is None if the driver has failed."""
+    """The answer to `effects.ProbeStorage`; `mounts` is None if the driver has failed.
+
+    used_paths: the cluster lock, and the mount points of shares, mounted or not. None if they are unknown.
+    """
 
     mounts: tuple[ProbedMount, ...] | None
+    used_paths: tuple[str, ...] | None = None
 
 
 @dataclass(frozen=True, slots=True)

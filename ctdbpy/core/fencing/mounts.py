@@ -149,7 +149,8 @@ class MountMonitor:
         writes = state.parts.must_write
         state.emit(ProbeStorage(writes))
         awaited_until_s = storage.unverified_until_s
-        mounts = (await self._probe).mounts
+        probed = await self._probe
+        mounts = probed.mounts
         if storage.unverified_until_s == awaited_until_s < math.inf:
             storage.unverified_until_s = 0.0
         self._note_hang([each for each in mounts or () if each.is_used])
@@ -168,6 +169,7 @@ class MountMonitor:
         dead = [each for each in dead if each.is_used or each.mount_point in needed]
         dead = dead if any(each.is_used for each in dead) else []
         needed -= {each.mount_point for each in mounts if not each.is_used}
+        needed -= _given_up(needed - {each.mount_point for each in mounts}, probed.used_paths)
         ignored = [each for each in mounts if each.state in _DEAD and not dead]
         if dead:
             await self._repair(dead)
@@ -317,3 +319,10 @@ class MountMonitor:
         if state.leader == NOBODY:
             return state.lock.is_failing and state.has_majority
         return state.lease.service is ServiceState.MEMBER and not state.is_recovering
+
+
+def _given_up(gone: set[str], used_paths: Sequence[str] | None) -> set[str]:
+    """Those of these vanished mounts that nothing needs, because their shares have been removed."""
+    if used_paths is None:
+        return set()
+    return {at for at in gone if not any(f"{path}/".startswith(f"{at}/") for path in used_paths)}

@@ -157,9 +157,10 @@ class StorageDriverClient:
         """Probe this host's mounts. `StorageProbed` follows."""
 
         async def run() -> None:
+            _error, used = await self._request("used_paths", self.cluster_lock)
             error, mounts = await self._request("probe", self.remount_journal, self.cluster_lock, writes)
             found = (ProbedMount(at, MountState(state), *rest) for at, state, *rest in mounts or ())
-            self.step(StorageProbed(None if error else tuple(found)))
+            self.step(StorageProbed(None if error else tuple(found), None if used is None else tuple(used)))
 
         self.spawn("probe the storage", run())
 

@@ -40,7 +40,7 @@ def main() -> None:
         error, result = "", None
         try:
             values = (LostBoot(**each) if isinstance(each, dict) else each for each in arguments)
-            result = getattr(probes if method == "probe" else driver, method)(*values)
+            result = getattr(probes if hasattr(probes, method) else driver, method)(*values)
         except HostError as failure:
             error = str(failure)
         except Exception as failure:

@@ -94,6 +94,13 @@ class MountProbes:
             for each, (state, error) in found.items()
         ]
 
+    def used_paths(self, cluster_lock: str) -> list[str] | None:
+        """See `inputs.StorageProbed`. The saved mounts count only if one of them is mounted."""
+        named = list(_saved_mounts())
+        if self._driver not in FILE_SYSTEMS or set(named).isdisjoint(mount_points(self._driver)):
+            return None
+        return [*named, cluster_lock] if cluster_lock.startswith("/") else named
+
     def _probe_writes(self, working: set[str], *, writes: bool) -> set[str]:
         """The mount points that fail a write. Other drivers' own probes reach the disks or their servers."""
         if self._driver != CEPHFS:

@@ -23,6 +23,7 @@ class Hosts(LockedCluster):
     def __init__(self, table=None, count=3, quorum=Quorum.MAJORITY, **changes):
         self.table = {"/nas": WORKS} if table is None else table
         self.obstacle = ""
+        self.used_paths = None
         #: Why mounting fails, and the state of a new mount.
         self.error, self.new_state = "", WORKS
         #: When node 0 has tried to mount, and its last event at that time.
@@ -46,7 +47,7 @@ class Hosts(LockedCluster):
                     )
                     for at, state in self.table.items()
                 )
-                self._queue.append((own, StorageProbed(() if own else found)))
+                self._queue.append((own, StorageProbed(() if own else found, self.used_paths)))
             elif isinstance(effect, Remount):
                 self.attempts.append((harness.now_s, harness.events[-1].name))
                 for at, state in self.table.items():
@@ -244,3 +245,18 @@ def test_a_node_that_needs_its_cluster_lock_to_lead_mounts_without_a_leader():
     hosts.disks.clear()
     hosts.advance(60)
     assert (hosts.state.leader, hosts.is_healthy) == (0, True)
+
+
+def test_a_dead_mount_that_is_unmounted_counts_only_while_something_needs_it():
+    hosts = Hosts({"/nas": WORKS, "/archive": WORKS})
+    hosts.obstacle = "it has no line in /etc/fstab"
+    hosts.table["/archive"] = EVICTED
+    hosts.advance(10)
+    del hosts.table["/archive"]
+    for used_paths in (None, ("/nas", "/archive"), ("/nas", "/archive/lock")):
+        hosts.used_paths = used_paths
+        hosts.advance(10)
+        assert "not mounted any more" in hosts.state.storage.fault.text
+    hosts.used_paths = ("/nas", "/archive2")
+    hosts.advance(10)
+    assert not hosts.state.storage.fault
