@@ -109,7 +109,9 @@ class OneNodePerClient(SmbChecker):
         host = hosts[socket.host.pnn]
         if any(each.node.withheld_features for each in hosts) or not host.node.is_up or host.is_silent:
             return False
-        return socket.is_open_on_server and not self.history.is_excluded(host.node)
+        # A node that is stopped or banned has given its clients up, also before its host has reset them.
+        has_left = host.node.node.state.is_inactive or self.history.is_excluded(host.node)
+        return socket.is_open_on_server and not has_left
 
     def flaws(
         self, members: Sequence[SmbHost], holders: Mapping[str, SmbHost]
@@ -217,7 +219,8 @@ class ClientsWorkAgain(SmbChecker):
     """When a new client would be served at an address, its old clients soon are, as in a plain failover.
 
     A backend without a carrier counts as a node that has the address without a carrier. If the node that
-    has the address cannot forward, its backend can prove that only while the two reach each other.
+    has the address cannot forward, its backend can prove that only while the two reach each other. Only then
+    can a backend also tell it that a client has been cut off.
     """
 
     def flaws(
@@ -235,12 +238,21 @@ class ClientsWorkAgain(SmbChecker):
             ]
             if any(self._has_to_wait(backend, holder) for backend, holder in paths):
                 continue
+            if any(self._misses_the_cut(holders[each], mount.client, each) for each in addresses):
+                continue
             key = (mount, *(holders[each] for each in sorted(addresses)))
             if mount.is_retransmitting:
                 yield key, f"{mount.client} does not reach {mount.address}", SETTLE_S
             for socket in mount.sockets if not self.scene.is_stormy else ():
                 if not socket.is_open_on_server and socket in self.scene.listed:
                     yield (socket, key), f"the client of {socket} is not told that it has ended", SETTLE_S
+
+    def _misses_the_cut(self, holder: SmbHost, client: str, address: str) -> bool:
+        via = holder.rules.get((client, address))
+        backend = next((each for each in self.scene.hosts if each.fixed_address == via), None)
+        if backend is None or client in backend.kept.get(address, ()):
+            return False
+        return not self.scene.reaches(backend.pnn, holder.pnn)
 
     def _has_to_wait(self, backend: SmbHost, holder: SmbHost) -> bool:
         if not backend.has_carrier:

@@ -298,9 +298,15 @@ class SmbCluster(SimCluster):
             mount.is_stopped, mount.logs_off = True, not is_idle
             mount.wake()
         self.world.run_until(lambda: not self._leftovers.leftovers(), IDLE_S if is_idle else 15.0, 0.25)
+        self.world.run_until(self._are_moves_over, checkers.SETTLE_S, 0.25)
         self.converge()
         for checker in self.checkers:
             checker.check_final_state()
+
+    def _are_moves_over(self) -> bool:
+        """A failback whose probe fails takes more than a second, and may have begun with the last repair."""
+        tables = [each.node.components.addresses.table for each in self.nodes if each.is_up]
+        return not any(entry.is_releasing for table in tables for entry in table.entries.values())
 
     # -- faults and commands --------------------------------------------------------------------------
 
