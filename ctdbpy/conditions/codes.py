@@ -1983,6 +1983,14 @@ NIGHTLY_BACKUP_MISSED: Final = _code(
     "That node was lost or restarted meanwhile, or its job hangs. The nodes retry after an hour.",
     "see the log of node {maker}",
 )
+CLOSED_FOR_MOVE: Final = _code(
+    "closed_for_move",
+    _WARNING,
+    "the shares, exports and LUNs in {paths} are closed, because their files are being moved",
+    "`ctdbctl move-files` closes them for its last copy. If it was killed, they stay closed, so that no "
+    "write is lost.",
+    "unless it still runs, repeat 'ctdbctl move-files {arguments}'",
+)
 CONFIGURATION_ERRORS: Final = _code(
     "configuration_errors",
     _WARNING,

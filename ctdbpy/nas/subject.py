@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final
 from ctdbpy.runtime.declarations import Action, Job, Service, lazy_import
 
 if TYPE_CHECKING:
-    from ctdbpy.nas import accounts, commit, overview, previous_versions, store
+    from ctdbpy.nas import accounts, commit, move_journal, overview, previous_versions, store
     from ctdbpy.nas.adoption import export_adoption, share_adoption
     from ctdbpy.nas.audit import trail
     from ctdbpy.nas.domain import completion, domain_names
@@ -19,8 +19,8 @@ if TYPE_CHECKING:
     from ctdbpy.runtime.event import Event
     from ctdbpy.runtime.node import Node
 else:
-    accounts, commit, overview, previous_versions, store = lazy_import(
-        "ctdbpy.nas", "accounts", "commit", "overview", "previous_versions", "store"
+    accounts, commit, move_journal, overview, previous_versions, store = lazy_import(
+        "ctdbpy.nas", "accounts", "commit", "move_journal", "overview", "previous_versions", "store"
     )
     export_adoption, share_adoption = lazy_import("ctdbpy.nas.adoption", "export_adoption", "share_adoption")
     (trail,) = lazy_import("ctdbpy.nas.audit", "trail")
@@ -43,6 +43,14 @@ NAS_SERVICE: Final = Service(
     node_events=("startup", "catchup", "monitor"),
     order=50,
     is_needed=_has_desired_state,
+)
+MOVE_SERVICE: Final = Service(
+    "move",
+    lambda: move_journal.report,
+    tolerates_check_errors=True,
+    node_events=("monitor",),
+    order=55,
+    is_needed=lambda node, _event: move_journal.JOURNAL.exists(node),
 )
 CONTINUOUS_SERVICE: Final = Service("continuous", lambda: continuous.run)
 

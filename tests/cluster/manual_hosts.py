@@ -29,6 +29,7 @@ TWO_NODES = "Two nodes and an arbiter"
 PAGES = ("start/first-cluster.md", *(f"how-to/{name}.md" for name in HOW_TOS))
 SAN, CEPH_FUSE, FENCING = "how-to/san.md", "how-to/ceph-fuse.md", "how-to/fencing.md"
 NODES = "how-to/nodes.md"
+ONE_SERVER = "start/one-server.md"
 CHANGE_OVER = "Change to the kernel's client"
 
 
@@ -54,7 +55,9 @@ def steps_for(
 def new_hosts(file_system: str, samba: str = "4.22", *, domain: bool = True) -> Iterator[booted.BootedLab]:
     """What the first page asks for. The nodes know nothing of each other's keys, of Ceph or of the domain."""
     packages = manual.packages([step for name in FILE_SYSTEMS for step in steps_for(name)])
-    image = booted.image(samba, packages=["apprise", "curl", "gpg", *CephFs.packages, *packages])
+    image = booted.image(
+        samba, packages=["apprise", "curl", "gpg", "rsync", "nfs-ganesha-vfs", *CephFs.packages, *packages]
+    )
     with booted.BootedLab(image, domain=domain, ssh=False, shared=False, ceph=file_system == "CephFS") as lab:
         for host in (*lab.nodes, lab.client):
             # Otherwise apt would try to fetch updates. Without its lists it knows no release, either.

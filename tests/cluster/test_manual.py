@@ -3,12 +3,14 @@
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
+import yaml
 
 from ctdbpy.lab.namespaces.guest import SHARED_DISK
 from ctdbpy.lab.services import PASSWORD
@@ -19,6 +21,7 @@ from tests.cluster.manual_hosts import (
     CEPH_FUSE,
     FENCING,
     NODES,
+    ONE_SERVER,
     PAGES,
     SAN,
     TWO_NODES,
@@ -69,6 +72,63 @@ def test_a_reader_gets_two_nodes_and_an_arbiter_and_one_node_serves_alone() -> N
         for address in booted.ADDRESSES[:2]:
             n1.wait_for(f"ip address show | grep -w {address}")
         assert "voted for node 1" in n1.run("ctdbctl status").stdout
+
+
+@pytest.mark.long
+@pytest.mark.timeout(3600)
+def test_a_reader_grows_one_server_with_a_share_an_export_and_a_lun_in_ten_commands() -> None:
+    serve, add_user, _go_back, *growth = manual.read_steps(ONE_SERVER)
+    assert len(re.findall(r"(?m)^[^#\n]", "".join(step.script for step in growth))) <= 10
+    first_cluster = steps_for("CephFS", PAGES[:1])
+    storage = [step for step in first_cluster if not re.search("ctdbctl|smbclient", step.script)]
+    (init,) = (step.script for step in first_cluster if "cluster init" in step.script)
+    target, initiator = "iqn.2026-11.com.example:mail", "iqn.1993-08.org.debian:01:mailhost"
+
+    def read_all(address: str, portal: str) -> str:
+        script = f"""
+            smbclient //{address}/docs -U nina%{PASSWORD} -c 'get hello -' 2>/dev/null
+            nfs-cat 'nfs://{address}/srv/builds/hello?uid=2000&version=3'
+            nfs-cat 'nfs://{address}/srv/builds/hello?uid=2000&version=4'
+            iscsi-inq -e 1 -c 128 -i {initiator} iscsi://{portal}/{target}/1
+        """
+        lab.client.wait_for(script)
+        return lab.client.shell(script)
+
+    with new_hosts("CephFS", "4.25", domain=False) as lab:
+        n0 = lab.nodes[0]
+        for step in storage:
+            manual.follow(lab, step)
+        planned = n0.shell(init.replace("ctdbctl", "ctdbctl --json").replace("--yes", "--yes --dry-run"))
+        # NFS-Ganesha exports neither the host's overlay nor a tmpfs, but takes their kinds from /etc/mtab.
+        n0.shell("mount -t tmpfs -o mode=755 disk /srv; rm -f /etc/mtab")
+        n0.shell("sed 's| /srv tmpfs | /srv ext4 |' /proc/self/mounts >/etc/mtab")
+        for step in (serve, add_user):
+            manual.follow(lab, step)
+        n0.shell(
+            f"""
+            ctdbctl export add /srv/builds 192.0.2.0/24 --owner 2000
+            ctdbctl lun add {target} /srv/disks/mail --size 16MiB --initiator {initiator}
+            echo by NFS >/srv/builds/hello; echo on the disk | dd of=/srv/disks/mail conv=notrunc
+            """
+        )
+        lab.client.shell(
+            f"echo by SMB >hello; smbclient //{n0.public}/docs -U nina%{PASSWORD} -c 'put hello'"
+        )
+        before = read_all(n0.public, n0.public)
+        assert before.count("by NFS") == 2 and "by SMB" in before
+
+        for step in growth:
+            manual.follow(lab, step)
+        grown = yaml.safe_load(n0.shell("cat /etc/ctdbpy/cluster.yaml"))
+        assert grown.pop("quorum") == "majority"
+        assert grown == yaml.safe_load(json.loads(planned)["cluster_file"]["text"])
+        assert "restart" not in n0.shell("ctdbctl config apply --dry-run")
+        for address in booted.ADDRESSES:
+            assert read_all(address, booted.ADDRESSES[0]) == before
+        lab.power_off(n0)
+        for address in booted.ADDRESSES:
+            assert read_all(address, booted.ADDRESSES[0]) == before
+        lab.nodes[1].shell("head -c 11 /clusterfs/disks/mail | grep 'on the disk'")
 
 
 @pytest.mark.long
@@ -197,7 +257,7 @@ def test_a_reader_gets_two_servers_on_a_san_and_one_serves_alone(file_system: st
         n1.wait_for("ctdb nodestatus all", timeout_s=600)
 
 
-@pytest.mark.parametrize("page", [*PAGES, SAN, CEPH_FUSE, FENCING, NODES])
+@pytest.mark.parametrize("page", [*PAGES, SAN, CEPH_FUSE, FENCING, NODES, ONE_SERVER])
 def test_each_output_of_a_page_is_compared(page: str) -> None:
     shown = [step for step in manual.read_steps(page) if step.output]
     assert len(shown) == (manual.DOCS / page).read_text(encoding="utf-8").count("```text")

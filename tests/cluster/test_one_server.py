@@ -3,8 +3,6 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
-
 import pytest
 
 from ctdbpy.lab.services import PASSWORD
@@ -47,7 +45,9 @@ def test_a_server_keeps_its_users_and_their_rights(prefix):
         return ["r" * ("getting file" in each) + "w" * ("putting file" in each) for each in outputs]
 
     identity = f"net cache flush; net getlocalsid; id -u '{prefix}outsider'; sharesec payroll --view"
-    serve, add_user, go_back, move, grow = manual.read_steps("start/one-server.md")
+    serve, add_user, go_back, move, addresses, _target, grow, _status = manual.read_steps(
+        "start/one-server.md"
+    )
     with booted.BootedLab(
         booted.image(NEWEST, packages=["rsync", "python3-impacket"]), domain=bool(prefix)
     ) as lab:
@@ -66,7 +66,7 @@ def test_a_server_keeps_its_users_and_their_rights(prefix):
                 first.shell("wbinfo --check-secret; wbinfo --change-secret")
             if step is go_back:
                 lab.client.shell(f"smbclient //{first.public}/docs -U 'N0\\nina%{PASSWORD}' -c 'mkdir new'")
-        for step in (move, replace(move, script=move.script.replace("docs", "payroll")), grow):
+        for step in (move, addresses, grow):
             manual.follow(lab, step)
         for node in lab.nodes:
             node.wait_for("ip -4 -brief address | grep '192.0.2.1[123]/'")

@@ -159,8 +159,8 @@ def test_a_lun_needs_a_public_address_only_for_a_second_node(lab, host):
     assert "ctdbctl ip add" in refusal(host, "ctdbctl node add 10.0.0.2 --yes")
 
     host.shell(f"ctdbctl ip add {public}/24")
-    for old, new in (("0.0.0.0", leased), (leased, public)):
-        host.shell(f"ctdbctl dump | sed '/address:/s/{old}/{new}/' | ctdbctl apply -")
+    for new in (leased, public):
+        host.shell(f"ctdbctl lun set {TARGET} --address {new} --yes")
         assert use_disk(lab, new, "read 0 8 letters") == "done"
         assert use_disk(lab, new, "identity") == identity
         host.wait_for("ctdbctl script run monitor && ctdbctl status --check")

@@ -15,7 +15,14 @@ from ipaddress import ip_address
 from pathlib import Path
 from typing import Final
 
-from ctdbpy.admin.bootstrap import host_needs, host_steps, peer_comparison, second_addresses, setup
+from ctdbpy.admin.bootstrap import (
+    first_peer,
+    host_needs,
+    host_steps,
+    peer_comparison,
+    second_addresses,
+    setup,
+)
 from ctdbpy.admin.bootstrap.host_needs import HostNeeds
 from ctdbpy.admin.bootstrap.host_steps import CopiedFile
 from ctdbpy.admin.bootstrap.plan import HostReport, NewNode, missing_mounts
@@ -65,6 +72,8 @@ class Choices:
     skip_unreachable: bool = False
     site: str = ""
     new_arbiter: str = ""
+    storage_driver: str = ""
+    has_second_path: bool = True
 
 
 @dataclass(slots=True)
@@ -72,7 +81,7 @@ class Enrolment:
     """A host that has passed all checks. plan: None if the cluster file has the node already.
 
     lost: the node in whose place it comes. That has the same number if it has the same address.
-    own_address: this node is alone, and has to restart with this address first. Then there is no plan yet.
+    own_file: this node is alone, and has to restart with this file first. Then there is no plan yet.
     """
 
     node: ClusterNode
@@ -80,14 +89,14 @@ class Enrolment:
     plan: RolloutPlan | None = None
     lost: ClusterNode | None = None
     new_arbiter: str = ""
-    own_address: str = ""
+    own_file: ClusterFile | None = None
     files: list[CopiedFile] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
 
 
 def prepare_new(cluster: Cluster, paths: Paths, new: NewNode, choices: Choices) -> Enrolment:
     """Check a host for a further node. Raises ClientError and ConfigError; nothing is changed."""
-    file = edits.read_file(cluster)
+    file = present = edits.read_file(cluster)
     node = _node_at(file, new.address)
     if node and node.number in connected(cluster.nodes()) and _is_finished(node):
         raise InvalidArgument(f"cannot add {new.address}: it is {node.title} already")
@@ -103,19 +112,34 @@ def prepare_new(cluster: Cluster, paths: Paths, new: NewNode, choices: Choices) 
     if node:
         return _checked(cluster, paths, Enrolment(node, file.text, lost=node), choices)
 
+    notes = []
+    if len(file.nodes) == 1 and choices.site in ("", file.effective_main_site):
+        growth = first_peer.Growth(file, load(paths).settings, new)
+        growth.require_ready(has_arbiter=bool(choices.new_arbiter))
+        growth.add_storage_driver(choices.storage_driver)
+        if choices.has_second_path:
+            growth.add_second_path((ours, report))
+        file, own, notes = growth.file, growth.file.nodes[0], growth.notes
+    elif choices.storage_driver:
+        raise InvalidArgument(
+            "cannot use --storage-driver: it is for a second node; see 'ctdbctl config set'"
+        )
     is_name_free = all(each.name != report.name for each in file.nodes)
     name = new.name or (report.name if is_name_free else "")
     node = ClusterNode(_next_number(file), new.address, name, site=choices.site or file.effective_main_site)
-    node, note = second_addresses.add_to_node(file, own, node, (ours, report), load(paths).port)
+    note = ""
+    if choices.has_second_path:
+        node, note = second_addresses.add_to_node(file, own, node, (ours, report), load(paths).port)
     text = edits.with_node(file, node)
     if choices.new_arbiter:
         grown = read_cluster(text, file.source)
         arbiter.check_host(choices.new_arbiter, grown)
         text = arbiter.with_arbiter(grown, choices.new_arbiter)
-    enrolment = Enrolment(node, text, new_arbiter=choices.new_arbiter, own_address=address)
-    if address:
+    enrolment = Enrolment(node, text, new_arbiter=choices.new_arbiter, warnings=notes)
+    if file.text != present.text:
+        enrolment.own_file = file
         enrolment.warnings.append(
-            f"this node restarts with the address {address}, which disconnects its clients; "
+            f"this node restarts with the address {own.address}, which disconnects its clients; "
             "that address must not change afterwards"
         )
     else:

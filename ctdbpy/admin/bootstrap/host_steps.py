@@ -27,6 +27,7 @@ from ctdbpy.client.connection import Connection, NoDaemon
 from ctdbpy.config.key_file import MODE
 from ctdbpy.config.parsing.addresses import is_local_address
 from ctdbpy.config.paths import Paths
+from ctdbpy.config.schema.cluster_file import ClusterFile
 from ctdbpy.config.validation.secrets import has_secrets
 from ctdbpy.config.yaml.reader import read_cluster
 from ctdbpy.daemon.files import own_address
@@ -190,11 +191,14 @@ def start_daemon(node: Node) -> None:
         _start(_paths(node))
 
 
-def change_address(paths: Paths, address: str) -> None:
-    """Restart the only node of a cluster with another address. Raises CtdbpyError."""
+def restart_alone(paths: Paths, file: ClusterFile) -> None:
+    """Restart the only node of a cluster with this file, in which it may have another address.
+
+    Raises CtdbpyError.
+    """
     end_daemon(paths)
     try:
-        own_address.store(paths, address)
+        own_address.store(paths, file)
     finally:
         start_daemon(Node.from_environment(os.environ))
 

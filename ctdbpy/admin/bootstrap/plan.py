@@ -182,6 +182,15 @@ def parse_node(text: str, resolved: str) -> NewNode:
     return NewNode(address, name)
 
 
+def driver_settings(driver: str) -> list[tuple[str, str]]:
+    """The options of the cluster file for a storage driver, with their values; none for ""."""
+    settings = [("storage driver", driver)] if driver else []
+    file_system = file_system_of(driver.strip() or None)
+    if file_system and file_system.evicts:
+        settings.append(("fence by eviction", "yes"))
+    return settings
+
+
 def cluster_file(
     nodes: Sequence[NewNode],
     reports: Sequence[HostReport],
@@ -200,13 +209,11 @@ def cluster_file(
     )
     if answers.second_addresses:
         members = tuple(map(ClusterNode.with_second_address, members, answers.second_addresses))
-    file_system = file_system_of(answers.storage_driver.strip() or None)
     cluster_settings = (
         ("cluster lock", answers.lock),
         ("quorum", answers.quorum),
         ("arbiter", answers.arbiter),
-        ("storage driver", answers.storage_driver),
-        ("fence by eviction", "yes" if file_system and file_system.evicts else ""),
+        *driver_settings(answers.storage_driver),
     )
     tunables = [("NoIPFailback", FAILBACK_WAITS)]
     if answers.pause_tolerance_s is not None:

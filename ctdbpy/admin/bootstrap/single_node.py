@@ -26,7 +26,7 @@ from ctdbpy.conditions import codes
 from ctdbpy.config.configuration import load
 from ctdbpy.config.parsing.addresses import is_local_address
 from ctdbpy.config.paths import Paths
-from ctdbpy.daemon.files.own_address import LOOPBACK
+from ctdbpy.daemon.files.own_address import LOOPBACK, with_address
 from ctdbpy.errors import CheckError, ClientError, CtdbpyError, ServiceError
 from ctdbpy.host.files.atomic import replace_file
 from ctdbpy.nas.adoption import give_back, share_adoption
@@ -108,8 +108,8 @@ def start(paths: Paths, checked: SingleNode, progress: Callable[[str], None]) ->
     if checked.cluster:
         bootstrap.install(checked.cluster, paths, progress)
         return
-    if checked.new_address:
-        host_steps.change_address(paths, checked.new_address)
+    if checked.new_address and (file := load(paths).cluster):
+        host_steps.restart_alone(paths, with_address(file, checked.new_address))
     host_steps.start(samba_node())
 
 

@@ -61,6 +61,7 @@ class NfsExport(Answer):
         snapshots: How many snapshots it keeps.
         v4_path: What NFSv4 clients mount, if an export is their root. Empty if this one lies outside that.
         revision: It changes with each change of a managed export; see `--if-revision`.
+        mount_path: What clients mount in place of `path`, because its files were moved from there.
     """
 
     path: str
@@ -81,6 +82,7 @@ class NfsExport(Answer):
     snapshots: str = ""
     v4_path: str | None = None
     revision: int | None = None
+    mount_path: str | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -131,6 +133,7 @@ def list_(cluster: Cluster) -> NfsExports:
             snapshots=each.get("snapshots", ""),
             v4_path=each.get("v4_path"),
             revision=revisions.get(Export.key_for(each["path"])),
+            mount_path=each.get("mount_path"),
         )
         for each in state["managed"]
     ]

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""iSCSI LUNs: list, add, grow and remove them on all nodes."""
+"""iSCSI LUNs: list, add, change, grow and remove them on all nodes."""
 
 from __future__ import annotations
 
@@ -173,6 +173,34 @@ def add(
     outcome.require_success(f"cannot serve {lun.file!r}")
     outcome.warnings += [_RESERVATIONS] * is_shared
     return Done(outcome.describe(f"{lun.file!r} is LUN {lun.number} of {target!r}"), warning=outcome.warning)
+
+
+@command(
+    "Luns",
+    Role.ADMINISTER,
+    confirm="the initiators of '{target}' lose their sessions, and have to log in at {address}",
+)
+def set_(cluster: Cluster, *, target: str, address: str, if_revision: int | None = None) -> Done:
+    """Serve a target at another address. Its LUNs keep their identities.
+
+    Args:
+        address: A public address, or one of a single server.
+        if_revision: Refuse if the target no longer has this revision, which its list shows with --json.
+    """
+    address = parse_address(address).host
+
+    def edit(current: Current) -> Changes:
+        old = current.document.get(Target, target)
+        if old is None:
+            raise NotFound(
+                f"cannot find the target {target!r} among those of ctdbctl; see 'ctdbctl lun list'"
+            )
+        current.require_revision(old, if_revision)
+        return put(replace(old, address=address))
+
+    outcome = change(cluster, edit)
+    outcome.require_success(f"cannot change {target!r}")
+    return Done(outcome.describe(f"initiators log in to {target!r} at {address}"), warning=outcome.warning)
 
 
 @command(

@@ -212,10 +212,11 @@ class FencesService(Service[C]):
 
 
 class LunsService(Service[C]):
-    """iSCSI LUNs: list, add, grow and remove them on all nodes."""
+    """iSCSI LUNs: list, add, change, grow and remove them on all nodes."""
 
     list = Method(_luns.list_)
     add = Method(_luns.add)
+    set = Method(_luns.set_)
     grow = Method(_luns.grow)
     remove = Method(_luns.remove)
     revoke = Method(_luns.revoke)

@@ -24,6 +24,8 @@ export = group("NFS exports.")
 def _format_list(answer: Answer) -> str:
     text = format_rows(answer["exports"], "path", "clients")
     for each in answer["exports"]:
+        if each.get("mount_path"):
+            text += f"{each['path']}: clients mount it as {each['mount_path']}\n"
         if each.get("v4_path") is not None:
             how = f"mount it as {each['v4_path']}" if each["v4_path"] else "cannot reach it"
             text += f"{each['path']}: NFSv4 clients {how}\n"

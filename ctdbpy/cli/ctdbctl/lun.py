@@ -27,6 +27,7 @@ def _format_list(answer: Answer) -> str:
 
 derive(lun, luns.list_, show=lambda session, result: session.show(result, _format_list, verbatim=True))
 derive(lun, luns.add)
+derive(lun, luns.set_)
 derive(lun, luns.grow)
 derive(lun, luns.revoke)
 derive(lun, luns.remove)

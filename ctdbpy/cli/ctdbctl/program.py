@@ -56,6 +56,7 @@ _COMMANDS: Final = {
     "tunable": ("tunable", "Settings that can be changed while the daemon runs."),
     "demo": ("demo", "Try a cluster of three daemons on this host, without root."),
     "serve": ("serve", "Make this host a NAS of one node."),
+    "move-files": ("move_files", "Move a single server's files to the cluster file system."),
     "cluster": ("cluster.group", "Create and upgrade a cluster; its key, lock and sites."),
     "arbiter": ("arbiter", "The arbiter: a third vote for a cluster of two nodes."),
     "fence": ("fence", "Fence devices, which power off lost nodes."),
@@ -90,6 +91,7 @@ _SECTIONS: Final = {
     "Set up and maintain": (
         "demo",
         "serve",
+        "move-files",
         "cluster",
         "arbiter",
         "migrate",

@@ -28,14 +28,14 @@ def with_address(file: ClusterFile, address: str) -> ClusterFile:
     return read_cluster(with_value(file.text, ("nodes", index, "address"), address, file.source), file.source)
 
 
-def store(paths: Paths, address: str) -> None:
-    """Write the address into cluster.yaml and the quorum file. Raises ConfigError."""
+def store(paths: Paths, file: ClusterFile) -> None:
+    """Replace cluster.yaml, and write the node's new address into the quorum file. Raises ConfigError."""
     configuration = load(paths)
-    assert configuration.cluster is not None
+    (address,) = (each.address for each in file.nodes if not each.deleted)
     (node,) = (each for each in configuration.nodes if not each.deleted)
     quorum = QuorumFile(configuration.paths.state, node.pnn, node.address).read()
     try:
-        rewrite_file(paths.cluster.resolve(), with_address(configuration.cluster, address).text.encode())
+        rewrite_file(paths.cluster.resolve(), file.text.encode())
     except OSError as error:
         raise ConfigError(
             f"cannot write the address {address} to '{paths.cluster}': {error.strerror}"
@@ -53,7 +53,7 @@ def replace_if_lost(paths: Paths) -> list[str]:
     file = load(paths).cluster if paths.local_folders.exists() else None
     if file is None or not is_single_server(file, paths) or is_local_address(file.nodes[0].address):
         return []
-    store(paths, LOOPBACK)
+    store(paths, with_address(file, LOOPBACK))
     warning = (
         f"this host no longer has the address {file.nodes[0].address}, so '{paths.cluster}' now has "
         f"{LOOPBACK}; clients do not need that address, and 'ctdbctl node add' sets a new one"

@@ -7,7 +7,7 @@ fields, and never rename one.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import MISSING, fields
 from typing import Any, ClassVar, Final, Self, TypeVar
 
@@ -88,6 +88,11 @@ class Value:
         """The directories or files of the host that it serves."""
         return []
 
+    @property
+    def trees(self) -> list[str]:
+        """The same, as directories or files that exist under these names."""
+        return self.paths
+
     def needs(self) -> Needs:
         """What the hosts must have for it, beside the document."""
         return Needs()
@@ -117,6 +122,18 @@ class Value:
 
     def with_addresses(self, new: Mapping[str, str]) -> Self:
         """The value for a cluster whose public addresses are replaced by these."""
+        return self
+
+    def closed(self) -> Self | None:
+        """The value with which its server closes all its files. None if the entry has to go for that."""
+        return None
+
+    def reopened(self, present: Self | None) -> Self | None:
+        """What takes `closed` back. present: what the entry has now. None if there is nothing to open."""
+        return None if present else self
+
+    def moved(self, new_path: Callable[[str], str]) -> Self:
+        """The value whose clients get the copies of its files, at the paths that this function gives."""
         return self
 
 

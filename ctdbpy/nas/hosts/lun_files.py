@@ -8,6 +8,7 @@ import re
 import secrets
 import stat
 from contextlib import ExitStack, suppress
+from dataclasses import replace
 from typing import Final
 
 from ctdbpy.errors import ServiceError
@@ -61,6 +62,11 @@ def grow(lun: Lun) -> None:
         if os.fstat(file.fileno()).st_size < lun.size:
             file.truncate(lun.size)
             os.fsync(file)
+
+
+def reserve(lun: Lun) -> None:
+    """Reserve the space of a file that was copied with holes."""
+    _allocate(replace(lun, size=os.stat(lun.file).st_size), lun.file, 0)
 
 
 def _allocate(lun: Lun, path: str, offset: int) -> None:

@@ -37,6 +37,7 @@ class ManagedExport(TypedDict):
     snapshots: NotRequired[str]
     nested: NotRequired[bool]
     v4_root: NotRequired[bool]
+    mount_path: NotRequired[str]
     inherited: NotRequired[list[str]]
     v4_path: NotRequired[str]
 
@@ -66,6 +67,7 @@ class NfsState(TypedDict):
     keeps_unknown_users: with `Manage_Gids`, a user that the node does not know keeps the client's groups.
     manages_gids: the setting of the kernel's server. can_nest: the node runs a release after 0.4.
     ceph_exports_max: how many exports it can have with the FSAL CEPH; 0 if only the cluster's limit applies.
+    has_mount_paths: the node runs a release after 0.5.
     """
 
     is_ganesha: bool
@@ -86,6 +88,7 @@ class NfsState(TypedDict):
     keeps_unknown_users: bool
     manages_gids: bool | None
     can_nest: NotRequired[bool]
+    has_mount_paths: NotRequired[bool]
     ceph_exports_max: NotRequired[int]
     refused: dict[str, str]
     managed: list[ManagedExport]

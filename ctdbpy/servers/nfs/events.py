@@ -208,9 +208,11 @@ def _wait_for_remote_storage(node: Node, profile: ServerProfile) -> bool:
     """Wait until the storage behind the FSALs answers on this host's mounts. False if they cannot tell."""
     from ctdbpy.daemon.helpers.storage_drivers import driver
     from ctdbpy.runtime import checks
+    from ctdbpy.servers.nfs import managed_exports
     from ctdbpy.servers.storage import directories, locations
 
-    kinds = {path: path and locations.kind_of(path) for path in profile.remote_exports}
+    paths = [managed_exports.directory_at(node, each) for each in profile.remote_exports]
+    kinds = {path: path and locations.kind_of(path) for path in paths}
     if not all(kinds.values()):
         return False
     state = node.state_dir("60.nfs/storage")

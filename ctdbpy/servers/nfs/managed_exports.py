@@ -76,6 +76,7 @@ def inspect(node: Node, *, cached: bool = False) -> NfsState:
         keeps_unknown_users=bool(ganesha and setup.keeps_unknown_users(ganesha, is_new=is_new)),
         manages_gids=server.manages_gids if isinstance(server, KernelServer) else None,
         can_nest=True,
+        has_mount_paths=True,
         ceph_exports_max=ganesha.ceph_exports_max if ganesha else 0,
         refused=_REFUSED.read(node) or {},
         managed=managed,
@@ -132,6 +133,14 @@ def with_quotas(node: Node, *, without_mounted: bool) -> list[str]:
 def directories_by_id(node: Node) -> dict[int | None, str]:
     """The node's own directories for the exports that its server reaches without a mount."""
     return {each["export_id"]: each["path"] for each in _WRITTEN.read(node) or () if each.get("fsal")}
+
+
+def directory_at(node: Node, mount_path: str) -> str:
+    """The directory of the export that clients mount by this path."""
+    for export in _WRITTEN.read(node) or ():
+        if export.get("mount_path") == mount_path:
+            return export["path"]
+    return mount_path
 
 
 def is_applying(node: Node) -> bool:

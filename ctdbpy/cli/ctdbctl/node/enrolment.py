@@ -44,6 +44,13 @@ _dry_run_option = click.option(
 @click.argument("host", metavar="[NAME=]ADDRESS")
 @click.option("--site", default="", help="Its site, if the cluster has several. Default: the main site.")
 @click.option("--arbiter", metavar="HOST[:PORT]", help="For a second node: make this host the arbiter.")
+@click.option(
+    "--storage-driver",
+    default="",
+    metavar="DRIVER",
+    help="For a second node: the storage driver, or 'none'. Default: the one that works on both hosts.",
+)
+@click.option("--no-second-path", is_flag=True, help="Give the node no address in a second network.")
 @_copy_option
 @_skip_option
 @_dry_run_option
@@ -54,6 +61,8 @@ def add(
     host: str,
     site: str,
     arbiter: str | None,
+    storage_driver: str,
+    no_second_path: bool,
     copies: bool,
     skip_unreachable: bool,
     dry_run: bool,
@@ -69,7 +78,10 @@ def add(
     from ctdbpy.cli.ctdbctl.cluster.questions import resolve_name
 
     new, paths = parse_node(host, resolve_name(host)), Paths.from_environment(os.environ)
-    choices = enrolment.Choices(copies, skip_unreachable, site, parse_host(arbiter) if arbiter else "")
+    new_arbiter = parse_host(arbiter) if arbiter else ""
+    choices = enrolment.Choices(
+        copies, skip_unreachable, site, new_arbiter, storage_driver, not no_second_path
+    )
     prepare = partial(enrolment.prepare_new, paths=paths, new=new, choices=choices)
     _enrol(session, paths, prepare, "{address} becomes {title}", dry_run=dry_run)
 
@@ -163,14 +175,15 @@ def _enrol(
         question = question.format(address=node.address, title=node.title, old_address=old_address)
         session.confirm(f"{question}; it gets {len(files)} files of this host")
         try:
-            if checked.own_address:
+            ready = checked
+            while ready.own_file:
                 session.progress("this node has restarted")
-                host_steps.change_address(paths, checked.own_address)
-            with session.cluster() as cluster:
-                if checked.own_address:
+                host_steps.restart_alone(paths, ready.own_file)
+                with session.cluster() as cluster:
                     cluster.wait_healthy()
-                    checked.plan = prepare(cluster).plan
-                enrolment.run(cluster, paths, checked)
+                    ready = prepare(cluster)
+            with session.cluster() as cluster:
+                enrolment.run(cluster, paths, ready)
         except KeyboardInterrupt:
             raise ClientError(f"interrupted; {node.title} may be half set up: repeat this command") from None
         text = f"{node.title} is in service"

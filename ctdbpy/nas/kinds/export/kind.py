@@ -61,7 +61,9 @@ class ExportKind(Kind):
         return exports
 
     def conflicts(self, document: DesiredState, removed: Changes) -> Iterator[Conflict]:
-        return tree.root_conflicts(document.values(Export))
+        exports = document.values(Export)
+        yield from tree.root_conflicts(exports)
+        yield from tree.mount_path_conflicts(exports)
 
     def render(self, run: Run) -> None:
         hand_over(run.host.nfs, run.document)

@@ -3,7 +3,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field, replace
 from typing import Final
 
@@ -13,7 +13,7 @@ from ctdbpy.nas.core.value import NFS, Fields, ServedDirectory
 from ctdbpy.servers.facts.directories import normalize
 from ctdbpy.servers.nfs import client_rules, export_table, nesting
 from ctdbpy.servers.nfs.client_rules import Rule, normalize_clients, normalize_sec
-from ctdbpy.servers.nfs.export_table import IDS, check_fsal, check_options
+from ctdbpy.servers.nfs.export_table import IDS, ZERO_ID, check_fsal, check_options
 from ctdbpy.servers.storage import snapshot_schedule
 
 #: NFS-Ganesha's FSALs: for the node's mount, and for the file systems that it reaches itself.
@@ -41,6 +41,7 @@ class Export(ServedDirectory):
         nested: It may lie inside other exports, or around them.
         v4_root: NFSv4 clients mount it as "/", like one with `fsid=0`, and reach only what lies inside it.
         unsafe_acls: It may get ACLs although its server gets them wrong; see `acl_leaks`.
+        mount_path: What clients mount in place of `path`, because its files have moved there from that path.
     """
 
     KIND = "export"
@@ -67,10 +68,16 @@ class Export(ServedDirectory):
     nested: bool = False
     v4_root: bool = False
     unsafe_acls: bool = False
+    mount_path: str = ""
 
     @property
     def identity(self) -> str:
         return self.path
+
+    @property
+    def client_path(self) -> str:
+        """What clients mount, unless it has a `pseudo`, or lies in an NFSv4 root."""
+        return self.mount_path or self.path
 
     @property
     def rules(self) -> list[Rule]:
@@ -105,6 +112,7 @@ class Export(ServedDirectory):
         return replace(
             self,
             path=normalize(self.path),
+            mount_path=self.mount_path and normalize(self.mount_path),
             clients=normalize_clients(self.clients),
             sec=normalize_sec(self.sec),
             versions=sorted(set(self.versions)),
@@ -115,6 +123,8 @@ class Export(ServedDirectory):
         """Raise InvalidArgument for what a server would misread, and for an id that would change."""
         if (normalize(self.path), normalize_clients(self.clients)) != (self.path, self.clients):
             raise InvalidArgument(f"cannot export {self.path!r}: its path or clients are not in normal form")
+        if self.mount_path and normalize(self.mount_path) != self.mount_path:
+            raise InvalidArgument(f"cannot export {self.path!r}: its mount path is not in normal form")
         if normalize_sec(self.sec) != self.sec:
             raise InvalidArgument(f"cannot export {self.path!r}: its flavors are not in normal form")
         if self.versions not in ([], [3], [4], [3, 4]):
@@ -135,16 +145,29 @@ class Export(ServedDirectory):
             if self.privileged_port is None and not self.id:
                 return replace(self, privileged_port=True)
             return self
-        kept = {}
+        kept: Fields = {}
         for name in ("privileged_port", "options", "manage_gids"):
             if getattr(self, name) is None:
                 kept[name] = getattr(old, name)
+        kept["mount_path"] = self.mount_path or old.mount_path
         return replace(self, id=self.id or old.id, fsal=old.fsal, adopted=old.adopted, **kept)
 
     def lost_protection(self, old: Export) -> str:
         if "krb5" in old.sec and not self.sec:
             return "would no longer need Kerberos"
         return ""
+
+    def moved(self, new_path: Callable[[str], str]) -> Export:
+        """It gets a new id, so that no old file handle leads to another file. The plan chooses its FSAL."""
+        new = replace(self, path=new_path(self.path), id=0, fsal=None, mount_path=self.client_path)
+        if self.options is None:
+            return new
+        options = {name: value for name, value in self.options.items() if name != ZERO_ID}
+        if "pseudo" in options:
+            return replace(new, options=options, mount_path="")
+        # The kernel's server needs that on a file system without a device of its own.
+        options.setdefault("fsid", str(self.id))
+        return replace(new, options=options)
 
     def to_row(self) -> export_table.Export:
         """What 60.nfs needs to know of it."""
@@ -175,6 +198,8 @@ class Export(ServedDirectory):
             row["nested"] = True
         if self.v4_root:
             row["v4_root"] = True
+        if self.mount_path:
+            row["mount_path"] = self.mount_path
         return row
 
     @classmethod

@@ -228,6 +228,8 @@ def _why_not_understood(export: Export, state: NfsState) -> str:
     """Why a node would ignore a part of an export, or ""."""
     if not state.get("can_nest") and release_0_4.reduced(export) != export:
         return "an older release runs; upgrade it first"
+    if export.mount_path and not state.get("has_mount_paths"):
+        return "an older release runs; upgrade it first"
     if state["is_ganesha"] and not export.adopted:
         for rule in export.rules:
             for name in rule.further:

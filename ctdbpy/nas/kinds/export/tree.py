@@ -44,6 +44,19 @@ def root_conflicts(exports: list[Export]) -> Iterator[Conflict]:
             yield each.key, f"cannot have {root.path!r} as the NFSv4 root: {why}"
 
 
+def mount_path_conflicts(exports: list[Export]) -> Iterator[Conflict]:
+    """Find the exports that clients would look for inside another, which has other files at that place."""
+    by_client_path = {each.client_path: each for each in exports}
+    for inner in exports:
+        for outer in filter(None, map(by_client_path.get, at_and_above(inner.client_path))):
+            if outer is inner or not (inner.mount_path or outer.mount_path):
+                continue
+            if inner.path != outer.path + inner.client_path.removeprefix(outer.client_path):
+                text = f"cannot have {inner} at {inner.client_path!r}: clients get {outer} at that path"
+                yield inner.key, text
+                yield outer.key, text
+
+
 def plan_tree(plan: Plan, states: Collection[NfsState]) -> None:
     """Refuse what would take a path from NFSv4 clients, and say where they find exports. Raises Refused."""
     wanted = plan.wanted(Export)
@@ -91,9 +104,9 @@ def _nested_pairs(exports: list[Export]) -> Iterator[tuple[Export, Export]]:
 
 def _misfits(root: Export, exports: list[Export]) -> Iterator[tuple[Export, Export | None, str]]:
     """Each export that does not fit, with another one that is in its way, and the reason."""
-    by_path = {each.path: each for each in exports}
+    by_path = {each.client_path: each for each in exports}
     by_id = {each.id: each for each in exports}
-    above = {path: each for each in exports for path in at_and_above(each.path) if path != "/"}
+    above = {path: each for each in exports for path in at_and_above(each.client_path) if path != "/"}
     for export in exports:
         place = nesting.v4_path(export.path, root.path)
         other = above.get(place) or next(filter(None, map(by_path.get, at_and_above(place))), None)

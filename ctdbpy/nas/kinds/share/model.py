@@ -8,8 +8,9 @@ was adopted with such text can still be changed.
 
 from __future__ import annotations
 
+import posixpath
 import re
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Final, NoReturn
 
@@ -48,6 +49,7 @@ _NOT_IN_NAMES: Final = '%<>*?|/\\+=;:",[]'
 _LAST_MODULES: Final = ("io_uring", *DIRECT_MODULES)
 #: A share is more open without one of these options.
 _RESTRICTIONS: Final = frozenset({"hosts allow", "hosts deny", "invalid users", "read list"})
+_AVAILABLE: Final = "available"
 _NAME_MAX: Final = 80
 _COMMENT_MAX: Final = 256
 _VARIABLE: Final = re.compile(r"%[A-Za-z$]")
@@ -172,6 +174,31 @@ class Share(ServedDirectory):
             files=programs_of((self.options or {}).items()),
             quotas=self.paths if self.quota else [],
         )
+
+    # -- a move of its files ---------------------------------------------------------------------
+
+    @property
+    def trees(self) -> list[str]:
+        """Of a path with Samba's variables, the part above these."""
+        if "%" in self.path:
+            return [posixpath.dirname(each.partition("%")[0]) for each in self.paths]
+        return self.paths
+
+    def closed(self) -> Share:
+        return replace(self, options=(self.options or {}) | {_AVAILABLE: "no"})
+
+    def reopened(self, present: Share | None) -> Share | None:
+        """Keep the other settings that have changed while it was closed."""
+        if present is None:
+            return None
+        options = dict(present.options or {})
+        options.pop(_AVAILABLE, None)
+        if self.options and _AVAILABLE in self.options:
+            options[_AVAILABLE] = self.options[_AVAILABLE]
+        return replace(present, options=options)
+
+    def moved(self, new_path: Callable[[str], str]) -> Share:
+        return replace(self, path=new_path(self.path))
 
     # -- its parameters --------------------------------------------------------------------------
 

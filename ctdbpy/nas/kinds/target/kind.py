@@ -118,8 +118,8 @@ def why_not_grow(document: DesiredState, public: Collection[str]) -> str:
         return ""
     return (
         f"a cluster serves iSCSI only at public addresses, and there is none for {', '.join(names)}; add one "
-        "with 'ctdbctl ip add', make it the target's address with 'ctdbctl dump' and 'ctdbctl apply', and "
-        "have the initiators log in there"
+        "with 'ctdbctl ip add', give it to the target with 'ctdbctl lun set', and have the initiators log in "
+        "there"
     )
 
 

@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, replace
 from typing import Final, Self
 
@@ -147,6 +147,16 @@ class Target(Value):
 
     def with_addresses(self, new: Mapping[str, str]) -> Target:
         return replace(self, address=new.get(self.address, self.address))
+
+    def reopened(self, present: Target | None) -> Target | None:
+        """Name each identifier, because the plan would choose those of a new target."""
+        return None if present else self.moved(lambda path: path)
+
+    def moved(self, new_path: Callable[[str], str]) -> Target:
+        luns = [
+            replace(lun, file=new_path(lun.file), identifier=self.identifier_of(lun)) for lun in self.luns
+        ]
+        return replace(self, luns=luns)
 
 
 def declare(targets: Iterable[Target]) -> str:

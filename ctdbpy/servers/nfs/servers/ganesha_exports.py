@@ -45,7 +45,7 @@ class ExportBlock:
 
 def blocks(exports: Iterable[Export]) -> Iterator[ExportBlock]:
     for export in exports:
-        number, path = export["export_id"], export["path"]
+        number, path = export["export_id"], export.get("mount_path", export["path"])
         if "options" in export:
             options = export["options"]
             yield ExportBlock(export, 0 if ZERO_ID in options else number, options.get("pseudo", ""))

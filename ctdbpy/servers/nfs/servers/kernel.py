@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 import shutil
 import time
@@ -294,8 +295,21 @@ class KernelServer(NfsServer):
 
     def write_exports(self, exports: list[Export]) -> None:
         write_if_changed(self._exports_file, format_for_kernel(exports))
+        for export in sorted(exports, key=lambda each: each["path"]):
+            if "mount_path" in export:
+                self._link(Path(export["mount_path"]), export["path"])
         if adopted := {each["path"] for each in exports if "options" in each}:
             edit_files(self._files_by_hand(), lambda text: exports_file.retire(text, adopted))
+
+    def _link(self, mount_path: Path, directory: str) -> None:
+        """Let NFSv3 clients mount an export by another path: rpc.mountd follows symbolic links."""
+        with suppress(FileExistsError):
+            mount_path.parent.mkdir(parents=True, exist_ok=True)
+            mount_path.symlink_to(directory)
+        if os.path.realpath(mount_path) != directory:
+            self.node.warnings.append(
+                f"NFS clients cannot mount {directory!r} as '{mount_path}': rename what this host has there"
+            )
 
     def _text_by_hand(self) -> str:
         return "\n".join(read_optional(each).removeprefix("\ufeff") for each in self._files_by_hand())
