@@ -58,7 +58,7 @@ class Growth:
             # A driver needs a quorum. The arbiter, which comes with the second node, gives the same one.
             self._set(("quorum",), QuorumSetting.MAJORITY.value)
         for option, text in driver_settings(answers.storage_driver):
-            self._set((option,), text)
+            self._set(("settings", "cluster", option), text)
 
     def add_second_path(self, reports: Sequence[HostReport]) -> None:
         """Give the server its address in a further subnet, if that works between both hosts."""
