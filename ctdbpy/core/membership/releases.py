@@ -14,7 +14,7 @@ from typing import Final
 
 from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Condition
-from ctdbpy.core.effects import Connect, Disconnect, LogLevel
+from ctdbpy.core.effects import Connect, Disconnect, LogLevel, SendKeepalive
 from ctdbpy.core.membership.links import REFUSED_S
 from ctdbpy.core.messaging.routing import ControlRouter
 from ctdbpy.core.procedures import Runner
@@ -71,13 +71,20 @@ class ReleaseCheck:
 
     async def _probe(self, pnn: int) -> None:
         await self._runner.sleep(PROFILE_WAIT_S)
-        if not self._lacks_profile(pnn):
+        if not await self._answers_without_profile(pnn):
             return
+        # A node that has refused this one's version before sends no profile until it has a keepalive.
+        self._state.emit(SendKeepalive(pnn, int(self._state.now_s - self._state.started_s)))
+        if await self._answers_without_profile(pnn):
+            self._refuse(pnn, FIRST_RELEASE)
+
+    async def _answers_without_profile(self, pnn: int) -> bool:
+        if not self._lacks_profile(pnn):
+            return False
         # Only our daemons know this tunable. Later releases send their profile before they answer anything.
         request = encode_request(Control.GET_TUNABLE, "HeartbeatLimit")
         reply = await self._routing.call(pnn, Control.GET_TUNABLE, request)
-        if reply.is_good and self._lacks_profile(pnn):
-            self._refuse(pnn, FIRST_RELEASE)
+        return reply.is_good and self._lacks_profile(pnn)
 
     def _lacks_profile(self, pnn: int) -> bool:
         return pnn in self._state.linked and pnn not in self._state.profiles

@@ -8,7 +8,7 @@ from dataclasses import replace
 import pytest
 
 from ctdbpy.conditions import codes
-from ctdbpy.core.effects import Connect, Disconnect, Exit, SendControl
+from ctdbpy.core.effects import Connect, Disconnect, Exit, SendControl, SendKeepalive
 from ctdbpy.core.inputs import LinkUp, MessageArrived, PeerState, PeerStateChanged, ReplyArrived
 from ctdbpy.core.membership.links import REFUSED_S
 from ctdbpy.core.membership.releases import PROFILE_WAIT_S
@@ -33,6 +33,12 @@ def meet(harness, release):
     profile = Profiles((Profile.of(1, version=release),)).pack()
     effects = harness.give(LinkUp(1)) + harness.give(MessageArrived(1, SRVID_PROFILES, profile))
     return of_kind(effects, Disconnect)
+
+
+def answer(harness, effects, status):
+    """Node 1 answers the request for a tunable among these effects."""
+    (asked,) = [each for each in of_kind(effects, SendControl) if each.opcode == Control.GET_TUNABLE]
+    return harness.give(ReplyArrived(1, ReplyControl(0, 0, 1, asked.reqid, status, U32.pack(5), "")))
 
 
 @pytest.mark.parametrize("release", ["0.1.0", "0.3.0", "0.3.9-1+debian12"])
@@ -98,8 +104,16 @@ def test_a_node_that_serves_goes_on_when_an_old_one_starts_and_accepts_it_once_i
 def test_the_first_release_is_told_from_ctdbd_by_a_tunable(status, is_refused):
     harness = starting()
     harness.give(LinkUp(1))
-    sent = of_kind(harness.advance(PROFILE_WAIT_S), SendControl)
-    (asked,) = [each for each in sent if each.opcode == Control.GET_TUNABLE]
-    reply = ReplyControl(0, 0, 1, asked.reqid, status, U32.pack(5), "")
-    closed = of_kind(harness.give(ReplyArrived(1, reply)), Disconnect)
-    assert ["release 0.1.0" in each.reason for each in closed] == [True] * is_refused
+    effects = answer(harness, harness.advance(PROFILE_WAIT_S), status)
+    if is_refused:
+        effects = answer(harness, effects, status)
+    assert ["release 0.1.0" in each.reason for each in of_kind(effects, Disconnect)] == [True] * is_refused
+
+
+def test_a_node_that_holds_its_profile_back_until_a_keepalive_is_not_the_first_release():
+    harness = starting()
+    harness.give(LinkUp(1))
+    effects = answer(harness, harness.advance(PROFILE_WAIT_S), 0)
+    assert of_kind(effects, SendKeepalive) and not of_kind(effects, Disconnect)
+    harness.give(MessageArrived(1, SRVID_PROFILES, Profiles((Profile.of(1, version="0.5.0"),)).pack()))
+    assert not of_kind(answer(harness, effects, 0), Disconnect)
