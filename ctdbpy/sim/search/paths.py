@@ -226,6 +226,8 @@ class Path(SimCluster):
             raise self._availability.fail(
                 f"too few nodes have served in the last {HOLD_S / 2} s before the repair"
             )
+        if self.faults.administrator is not None and self.faults.administrator.shrinking.is_busy:
+            raise self._availability.fail(f"the cluster has not shrunk within {HOLD_S} s")
         is_hit = any(move.numbers == (first.leader,) for move in faults)
         if self.arbiter is not None or self.setup.shrinks:
             # The leader of two has no majority from the loss of the other node until it has the vote.
