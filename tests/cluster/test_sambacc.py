@@ -150,7 +150,7 @@ def test_the_steps_of_cephadm(flavour):
         scale_up("two")
 
         pods.cut_power("n1", "n2")
-        lab.wait_for("n0", "ctdb -T 5 status | grep -c DISCONNECTED | grep 2", timeout_s=LIMIT_S)
+        lab.wait_for("n0", "ctdb nodestatus all | grep -c DISCONNECTED | grep 2", timeout_s=LIMIT_S)
         place("ready", "gone", "gone")
         lab.wait_for("n0", "ctdb status | grep 'including 2 deleted'", timeout_s=LIMIT_S)
         pods.repair("n0", "still counts the deleted")
