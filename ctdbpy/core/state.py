@@ -328,6 +328,8 @@ class State:
         #: something, this is what the node's own files ask for.
         self.quorum_config = config.quorum_config or QuorumConfig(0, self.configured_rule)
         self.quorum = self.quorum_config.quorum
+        #: If the nodes have none yet: the version of their first one. An arbiter ignores one that has fallen.
+        self.first_quorum_version = 1
         #: The cluster has deleted this node: see `membership.deletions`.
         self.removal = config.removal
         #: The nodes as the files have them.

@@ -55,7 +55,15 @@ _POLL_S: Final = 0.05
 #: `status` names at most this many kept files of a node.
 _NAMED_MAX: Final = 3
 #: Begins the line of the history file that has this node's earlier number. Earlier releases skip it.
-_RENUMBERED: Final = "renumbered "
+_RENUMBERED: Final = "renumbered"
+
+
+@dataclass(frozen=True, slots=True)
+class Renumbering:
+    """This node has had another number. old_version: that of its quorum configuration then, or 0."""
+
+    old_number: int
+    old_version: int
 
 
 @dataclass(slots=True)
@@ -88,8 +96,10 @@ class Histories:
         self._missing: dict[str, History] = {}
         self._status = DataStatus()
         self._has_served = False
-        #: The node's earlier number, until it has served with the new one.
-        self._old_number = renumbered_from(state.config.history)
+        #: Until the node has served with its new number.
+        self._renumbering = parse_renumbering(state.config.history)
+        if self._renumbering:
+            state.first_quorum_version = self._renumbering.old_version + 1
         #: The last generation in which this node has served.
         self._served_generation = INVALID_GENERATION
         self._last_counters = (0, 0)
@@ -397,8 +407,8 @@ class Histories:
         histories = {each.name: self.history(each) for each in persistent if self.history(each).origin}
         keep_id, promise = self._writes.new()
         text = format_history_file(self._status.roster, self._missing | histories, state.data_generation)
-        if self._old_number is not None:
-            text = renumbered_history(text, self._old_number)
+        if self._renumbering is not None:
+            text = renumbered_history(text, self._renumbering)
         state.emit(StoreHistory(keep_id, text))
         error = await promise
         problem = codes.HISTORY_UNWRITABLE(error=error) if error else None
@@ -470,8 +480,8 @@ class Histories:
         self._is_dirty |= self._has_served and roster != self._status.roster
         is_wiped = self._state.config.is_formed and not (roster or self._state.config.databases)
         if condition is DataCondition.RUNNING:
-            self._old_number = None
-        self._status = DataStatus(condition, roster, is_wiped, is_renumbered=self._old_number is not None)
+            self._renumbering = None
+        self._status = DataStatus(condition, roster, is_wiped, is_renumbered=self._renumbering is not None)
         self._state.data_status = self._status.text
 
 
@@ -488,16 +498,20 @@ def format_history_file(
     return "".join(f"{line}\n" for line in lines)
 
 
-def renumbered_history(text: str, old_number: int) -> str:
+def renumbered_history(text: str, renumbering: Renumbering) -> str:
     """A history file for a node that has had another number: without the lines that depend on numbers."""
     kept = [line for line in text.split("\n") if line.startswith(("#", "database "))]
-    return "".join(f"{line}\n" for line in (*kept, f"{_RENUMBERED}{old_number}"))
+    kept.append(f"{_RENUMBERED} {renumbering.old_number} {renumbering.old_version}")
+    return "".join(f"{line}\n" for line in kept)
 
 
-def renumbered_from(text: str) -> int | None:
-    """The earlier number in a history file, None if it has none."""
-    numbers = (line.removeprefix(_RENUMBERED) for line in text.split("\n") if line.startswith(_RENUMBERED))
-    return next((int(each) for each in numbers if each.isdecimal()), None)
+def parse_renumbering(text: str) -> Renumbering | None:
+    """What a history file says of an earlier number, None if it has no such line."""
+    for line in text.split("\n"):
+        match line.split():
+            case [word, number, version] if word == _RENUMBERED and (number + version).isdecimal():
+                return Renumbering(int(number), int(version))
+    return None
 
 
 def _parse_history_file(text: str) -> tuple[Roster | None, int, dict[str, History]]:

@@ -147,7 +147,7 @@ class JointQuorum:
         if state.quorum_change_blocker:
             return None
         if not current.version:
-            return QuorumConfig(1, configured)
+            return QuorumConfig(state.first_quorum_version, configured)
         if current.next_rule is not None:
             return QuorumConfig(current.version + 1, current.next_rule)
         return QuorumConfig(current.version + 1, current.rule, wanted)

@@ -19,9 +19,9 @@ from pathlib import Path
 from typing import Final
 
 from ctdbpy.config.paths import Paths
-from ctdbpy.core.records.histories import renumbered_from, renumbered_history
+from ctdbpy.core.records.histories import Renumbering, parse_renumbering, renumbered_history
 from ctdbpy.daemon.files.history_file import HistoryFile
-from ctdbpy.daemon.files.quorum_file import stored_address
+from ctdbpy.daemon.files.quorum_file import QuorumFile, stored_address
 from ctdbpy.errors import HostError
 from ctdbpy.host.files.atomic import sync
 from ctdbpy.store import journal
@@ -45,9 +45,9 @@ def follow_number(paths: Paths, pnn: int, addresses: Mapping[int, str]) -> bool:
     try:
         numbers = _numbers_with_databases(paths.persistent)
         own = [each for each in numbers if _is_own(paths, each, pnn, addresses)]
-        begun = renumbered_from(HistoryFile(paths.persistent, pnn).read())
-        if begun is not None and persistent_files(paths.persistent, begun):
-            _move_files(paths, begun, pnn)
+        begun = parse_renumbering(HistoryFile(paths.persistent, pnn).read())
+        if begun and begun.old_number != pnn and persistent_files(paths.persistent, begun.old_number):
+            _move_files(paths, begun.old_number, pnn)
         elif own and (last := max(own, key=lambda each: _changed_ns(paths.persistent, each))) != pnn:
             _begin(paths, last, pnn)
             _move_files(paths, last, pnn)
@@ -99,7 +99,9 @@ def _begin(paths: Paths, old: int, new: int) -> None:
         path.rename(kept)
     (paths.state / f"quorum.{new}").unlink(missing_ok=True)
     sync(paths.state)
-    text = renumbered_history(HistoryFile(paths.persistent, old).read(), old)
+    quorum = QuorumFile(paths.state, old, stored_address(paths.state, old)).read()
+    renumbering = Renumbering(old, quorum.version if quorum else 0)
+    text = renumbered_history(HistoryFile(paths.persistent, old).read(), renumbering)
     HistoryFile(paths.persistent, new).file.write(text.encode())
 
 

@@ -66,3 +66,9 @@ def test_renumbered_nodes_wait_for_all_others_unless_one_has_served():
     renumbered = parse_data_status(DataStatus(is_renumbered=True).text)
     assert nodes_to_wait_for(rule, {0: DataStatus(DataCondition.STORED, roster), 1: renumbered}) == [2]
     assert not nodes_to_wait_for(rule, {0: DataStatus(DataCondition.RUNNING, roster), 1: renumbered})
+
+
+def test_the_quorum_of_renumbered_nodes_has_a_higher_version_than_before():
+    cluster = Cluster(3, quorum=Quorum.MAJORITY, history="renumbered 5 7\n")
+    cluster.advance(10)
+    assert {each.node.state.quorum_config.text for each in cluster.nodes} == {"8 majority 0-2"}

@@ -48,7 +48,8 @@ def test_the_databases_follow_the_number_and_the_old_quorum_does_not(paths, stor
             "passdb.tdb.1",
             "secrets.tdb.1",
         ]
-        assert (paths.persistent / ".history.1").read_text() == "database 00 passdb.tdb\nrenumbered 0\n"
+        history = (paths.persistent / ".history.1").read_text()
+        assert history == f"database 00 passdb.tdb\nrenumbered 0 {3 if stored else 0}\n"
         assert names(paths.state) == ["persistent_health.tdb.1"]
         assert not names(paths.var / "scripts")
 
