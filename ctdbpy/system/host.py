@@ -8,6 +8,7 @@ from typing import Final, TypedDict
 
 from ctdbpy.config.parsing.files import read_text
 from ctdbpy.config.paths import Paths
+from ctdbpy.daemon.files import rollback_file
 from ctdbpy.runtime import commands, service_control
 from ctdbpy.runtime.node import Node
 from ctdbpy.servers.network.iproute import query_ip
@@ -18,10 +19,11 @@ _TIMEOUT_S: Final = 30
 
 
 class StoredFile(TypedDict):
-    """text: None if there is no such file."""
+    """text: None if there is no such file. is_unconfirmed: it may still be rolled back."""
 
     path: str
     text: str | None
+    is_unconfirmed: bool
 
 
 def host_names() -> list[str]:
@@ -52,7 +54,9 @@ def interfaces(_node: Node) -> dict[str, list[str]]:
 def read_cluster_file(node: Node) -> StoredFile:
     """This node's cluster.yaml."""
     path = Paths.from_environment(node.environ).cluster
-    return StoredFile(path=str(path), text=read_text(path))
+    # In this order, a rollback in between cannot make the rejected text look confirmed.
+    is_unconfirmed = rollback_file.is_unconfirmed(path)
+    return StoredFile(path=str(path), text=read_text(path), is_unconfirmed=is_unconfirmed)
 
 
 def retire(node: Node) -> None:

@@ -184,3 +184,19 @@ def test_a_daemon_does_not_start_with_its_hosts_own_address_as_a_public_one(clus
     cluster.start("n1")
     lab.wait_for("n1", f"! ip address show spare0 | grep -q {PUBLIC}", timeout_s=LIMIT_S)
     wait_as_before(cluster)
+
+
+@pytest.mark.release
+def test_the_repetition_of_a_killed_command_is_not_rolled_back():
+    with Lab(nodes=2, clients=0) as lab:
+        cluster = Cluster(lab, "ctdbpy", cluster_file=True, secure=True, patient=True)
+        cluster.configure()
+        cluster.up()
+        has_address = "grep -q 10.78.0.201 /etc/ctdbpy/cluster.yaml"
+        command = lab.spawn("n0", ["ctdbctl", "ip", "add", "10.78.0.201"], lab.path("n0", "/tmp/killed"))
+        lab.shell("n0", f"until {has_address}; do sleep 0.05; done")
+        command.kill()
+
+        lab.shell("n0", "ctdbctl ip add 10.78.0.201")
+        assert "it was not confirmed in time" in cluster.log("n0").read_text()
+        lab.shell("n0", f"{has_address}; ctdbctl status --check")

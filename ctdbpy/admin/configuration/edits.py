@@ -6,6 +6,7 @@ from __future__ import annotations
 from collections.abc import Collection
 from dataclasses import replace
 from pathlib import Path
+from typing import Final
 
 from ctdbpy.admin.configuration.rollout import SKIP_UNREACHABLE, RolloutPlan, apply_plan, make_plan
 from ctdbpy.client.nodes import Cluster
@@ -15,12 +16,27 @@ from ctdbpy.config.yaml.text_edits import with_items, with_value
 from ctdbpy.config.yaml.writer import format_address, format_node
 from ctdbpy.errors import ClientError
 from ctdbpy.runtime.node_actions import run_on_node
+from ctdbpy.system.host import StoredFile
 from ctdbpy.system.subject import READ_CLUSTER_FILE
+
+_POLL_S: Final = 1.0
 
 
 def read_file(cluster: Cluster) -> ClusterFile:
-    """The cluster file of the node that is asked. Raises ClientError and ConfigError."""
-    found = run_on_node(cluster.connection, cluster.connection.pnn, READ_CLUSTER_FILE)
+    """The cluster file of the node that is asked. Raises ClientError and ConfigError.
+
+    It waits for the end of an unconfirmed change. A command that was killed leaves one, and its next run
+    would take that for done just before the nodes roll it back.
+    """
+
+    def read_confirmed() -> StoredFile | None:
+        stored = run_on_node(cluster.connection, cluster.connection.pnn, READ_CLUSTER_FILE)
+        # Releases up to 0.5 do not tell.
+        return None if stored.get("is_unconfirmed") else stored
+
+    found = read_confirmed() or cluster.until(
+        "the last change of cluster.yaml is confirmed or rolled back", read_confirmed, _POLL_S
+    )
     if found["text"] is None:
         raise ClientError(
             f"cannot change '{found['path']}': this cluster uses upstream's files; "

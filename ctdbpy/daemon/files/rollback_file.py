@@ -78,6 +78,15 @@ def restore_at_start(cluster: Path) -> list[str]:
     return [text] if is_restored else []
 
 
+def is_unconfirmed(cluster: Path) -> bool:
+    """Whether the cluster file may still be rolled back. False if it cannot be read."""
+    path = Path(os.path.realpath(cluster))
+    try:
+        return _copy_for(path, path.read_bytes()).exists()
+    except OSError:
+        return False
+
+
 def read_if_exists(path: Path) -> bytes | None:
     """The content of a file, or None without one. Raises OSError."""
     try:
