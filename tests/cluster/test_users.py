@@ -77,6 +77,15 @@ def test_one_file_makes_users_groups_and_their_share(bed):
     assert bed.lab.shell("n1", show) == sid
 
 
+def test_a_repeated_user_add_says_that_the_password_is_missing(bed):
+    bed.ctl("user add latecomer --no-password")
+    bed.lab.path("n0", "/tmp/password").write_text(f"{PASSWORD}\n")
+    refusal = bed.refusal("user add latecomer --password-file /tmp/password")
+    assert "'ctdbctl user password latecomer'" in refusal
+    assert "password" not in bed.refusal("user add owner --password-file /tmp/password")
+    bed.ctl("user remove latecomer --yes")
+
+
 def test_accounts_of_a_host_stay_its_own_until_root_adopts_them(bed):
     bed.lab.shell("n1", "useradd -M -u 2500 -G sudo -s /bin/bash anna")
     bed.lab.shell("n0", "net conf setparm global 'idmap config * : range' 3000-7999")

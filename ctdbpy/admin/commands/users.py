@@ -121,7 +121,12 @@ def add(
     new.check()
     if password is not None:
         passwords.require_valid(password)
-        _require_passwords(cluster)
+        # An interrupted run may have added the user, and not yet the password.
+        document, logins = _require_passwords(cluster)
+        if document.find(new) and new.identity not in logins:
+            raise InvalidArgument(
+                f"cannot add {new}: it exists, but has no password; run 'ctdbctl user password {user}'"
+            )
 
     def edit(current: Current) -> Changes:
         _require_new(current.document, new)
@@ -390,10 +395,14 @@ def _change_accounts(
     return outcome
 
 
-def _require_passwords(cluster: Cluster) -> None:
-    """Refuse a change that Samba could not follow, as while the server of its `passdb backend` is away."""
+def _require_passwords(cluster: Cluster) -> tuple[Document, dict[str, bool]]:
+    """Refuse a change that Samba could not follow, as while the server of its `passdb backend` is away.
+
+    Returns what `_read_accounts` does.
+    """
     require_ready(cluster)
-    run_here(cluster, LIST_ACCOUNTS)
+    data, logins = run_here(cluster, LIST_ACCOUNTS)
+    return Document.from_data(data), logins
 
 
 def _read_accounts(cluster: Cluster) -> tuple[Document, dict[str, bool]]:
