@@ -219,20 +219,7 @@ class Bed:
         log: gets each step when it begins.
         """
         log("preparing the hosts and their file system")
-        if not self._has_image:
-            # Hosts cannot write to the tree, so each of their commands would compile it again.
-            compileall.compile_dir(_TREE / "ctdbpy", quiet=2)
-        if self.spec.arbiter:
-            arbiter.install(self.lab)
-        with ThreadPoolExecutor() as pool, tempfile.TemporaryDirectory() as scratch:
-            jobs = [pool.submit(self.storage.create)]
-            if self.spec.domain:
-                jobs.append(pool.submit(domain.Domain(self.lab).create, USER, PASSWORD))
-            _on_all(self.lab.nodes, self._install)
-            logins.allow_logins(self.lab, Path(scratch), [arbiter.HOST] * self.spec.arbiter)
-            for job in jobs:
-                job.result()
-        _on_all(self.lab.nodes, self.storage.mount)
+        self.prepare_hosts()
         log("checking the hosts, and configuring the cluster: ctdbctl cluster init")
         self._init_cluster()
         log("starting the daemons")
@@ -255,6 +242,23 @@ class Bed:
         if self.services:
             log("waiting until all nodes are healthy")
             self.wait_balanced()
+
+    def prepare_hosts(self) -> None:
+        """The first part of `start`: give all hosts the packages, ssh and the mount, but no cluster."""
+        if not self._has_image:
+            # Hosts cannot write to the tree, so each of their commands would compile it again.
+            compileall.compile_dir(_TREE / "ctdbpy", quiet=2)
+        if self.spec.arbiter:
+            arbiter.install(self.lab)
+        with ThreadPoolExecutor() as pool, tempfile.TemporaryDirectory() as scratch:
+            jobs = [pool.submit(self.storage.create)]
+            if self.spec.domain:
+                jobs.append(pool.submit(domain.Domain(self.lab).create, USER, PASSWORD))
+            _on_all(self.lab.nodes, self._install)
+            logins.allow_logins(self.lab, Path(scratch), [arbiter.HOST] * self.spec.arbiter)
+            for job in jobs:
+                job.result()
+        _on_all(self.lab.nodes, self.storage.mount)
 
     def add_share(self) -> None:
         """Add the share `share`, to which `user` can write."""
@@ -301,11 +305,15 @@ class Bed:
         if self.lab.power(host) == "off":
             self.lab.power_on(host)
 
+    def prepare_boot(self, host: str) -> None:
+        """Have a host with systemd start sshd and mount at each boot."""
+        script = f"{self._start_host}{logins.START_SSHD}\n{_mount_script(self.storage, host)}"
+        self.lab.path(host, BOOT_SCRIPT).write_text(script, encoding="utf-8")
+
     def start_daemon(self, host: str) -> None:
         """As `systemctl enable --now`. The node is not healthy yet when this returns."""
         if self.lab.layout.booted:
-            script = f"{self._start_host}{logins.START_SSHD}\n{_mount_script(self.storage, host)}"
-            self.lab.path(host, BOOT_SCRIPT).write_text(script, encoding="utf-8")
+            self.prepare_boot(host)
             self.lab.shell(host, f"systemctl enable --now {self.unit_name}")
             return
         script = f"{self._start_host}{logins.START_SSHD}\n{boot_script(self.cluster, self.storage, host)}"
