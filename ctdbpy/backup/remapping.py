@@ -20,6 +20,7 @@ from ctdbpy.config.paths import Paths
 from ctdbpy.config.schema.cluster_file import ClusterAddress, ClusterNode
 from ctdbpy.config.schema.nodes import parse_nodes
 from ctdbpy.config.yaml.reader import read_cluster, read_cluster_leniently
+from ctdbpy.config.yaml.text_edits import with_value
 from ctdbpy.config.yaml.writer import format_cluster
 from ctdbpy.daemon.files import own_address
 from ctdbpy.errors import ClientError
@@ -198,7 +199,11 @@ def _remap_cluster_file(text: str, path: str, remapping: Remapping) -> str:
     nodes = [node for node in file.nodes if node.number not in remapping.gone]
     nodes += [ClusterNode(number, address) for number, address in remapping.added.items()]
     addresses = tuple(_without_nodes(each, remapping.gone) for each in file.addresses)
-    return format_cluster(replace(file, nodes=tuple(nodes), addresses=addresses))
+    text = format_cluster(replace(file, nodes=tuple(nodes), addresses=addresses))
+    if len(remapping.nodes) == 2 and file.lacks_tie_breaker:
+        # Otherwise both nodes would serve when they lose each other.
+        return with_value(text, ("quorum",), "majority", path)
+    return text
 
 
 def _without_nodes(address: ClusterAddress, gone: frozenset[int]) -> ClusterAddress:

@@ -38,7 +38,7 @@ def edit(file: ClusterFile, node: ClusterNode, voters: Collection[int]) -> tuple
     text = edits.without_node(file, node)
     if read_cluster(text, file.source).effective_main_site != sites[0]:
         text = with_value(text, _MAIN_SITE, sites[0], file.source)
-    if len(remaining) == 2 and len(sites) == 2 and _lacks_tie_breaker(file):
+    if len(remaining) == 2 and len(sites) == 2 and file.lacks_tie_breaker:
         return with_value(text, ("quorum",), "majority", file.source), NEEDS_BOTH
     return text, ""
 
@@ -69,11 +69,3 @@ def choose_shutdown(cluster: Cluster, node: ClusterNode) -> Control:
     if has_arbiter and found.agreement.is_met_by([*staying, ARBITER]):
         return Control.SHUTDOWN
     raise ClientError(f"{prefix}, because a node runs an earlier release; upgrade it first")
-
-
-def _lacks_tie_breaker(file: ClusterFile) -> bool:
-    """True if `auto` would leave two nodes without a quorum, or with one that their watchdogs cannot use."""
-    entries = [*file.settings, *(each for node in file.nodes for each in node.settings)]
-    is_chosen = any(each.option == "quorum" and each.text.lower() != "auto" for each in entries)
-    has_watchdog = any(each.option == "watchdog" for each in entries)
-    return not (is_chosen or file.arbiter) and (has_watchdog or not file.lock)

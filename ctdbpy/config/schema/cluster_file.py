@@ -135,6 +135,14 @@ class ClusterFile:
         return next((each.text for each in self.settings if each.option == "arbiter"), "")
 
     @property
+    def lacks_tie_breaker(self) -> bool:
+        """True if `auto` would leave two nodes without a quorum, or with one that watchdogs cannot use."""
+        entries = [*self.settings, *(each for node in self.nodes for each in node.settings)]
+        is_chosen = any(each.option == "quorum" and each.text.lower() != "auto" for each in entries)
+        has_watchdog = any(each.option == "watchdog" for each in entries)
+        return not (is_chosen or self.arbiter) and (has_watchdog or not self.lock)
+
+    @property
     def effective_main_site(self) -> str:
         """The main site, "" if nodes have none. Unless the file names it, it is that of the first node."""
         live = sorted((node for node in self.nodes if not node.deleted), key=lambda node: node.number)

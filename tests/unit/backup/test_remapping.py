@@ -82,6 +82,22 @@ def test_with_fewer_nodes_the_last_ones_are_left_out() -> None:
     assert [(each.nodes, each.home) for each in file.addresses] == [(frozenset({0}), None), (None, None)]
 
 
+@pytest.mark.parametrize(
+    ("setting", "addresses", "has_majority"),
+    [
+        ("", "10.1.0.1 10.1.0.2", True),
+        ("", "10.1.0.1", False),
+        ("cluster lock: /cluster/lock", "10.1.0.1 10.1.0.2", False),
+        ("arbiter: 10.1.0.9", "10.1.0.1 10.1.0.2", False),
+        ("quorum: none", "10.1.0.1 10.1.0.2", False),
+    ],
+)
+def test_two_nodes_that_remain_cannot_split(setting: str, addresses: str, has_majority: bool) -> None:
+    path = "/etc/ctdbpy/cluster.yaml"
+    text = texts(parts(path, CLUSTER.replace("quorum: majority", setting)), addresses)[0][path]
+    assert ("quorum: majority" in text) == has_majority
+
+
 def test_additional_nodes_get_new_numbers_and_the_files_of_the_first() -> None:
     addresses = "10.1.0.1 10.1.0.2 10.1.0.3 10.1.0.4"
     found = texts(parts("/etc/ctdb/nodes", NODES), addresses)
