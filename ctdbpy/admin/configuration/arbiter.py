@@ -48,7 +48,8 @@ def parse_host(text: str) -> str:
 
 def check_host(endpoint: str, file: ClusterFile) -> None:
     """Raises ClientError unless this host can be the arbiter of these nodes. Nothing is changed."""
-    if (count := len(_voters(file))) < 2:
+    # A single node keeps its arbiter for the next node. After a restore, that needs a new key.
+    if (count := len(_voters(file))) < 2 and not file.arbiter:
         raise InvalidArgument(
             f"cannot use an arbiter: it is for two nodes at the main site, and there are {count}"
         )

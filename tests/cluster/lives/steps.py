@@ -489,7 +489,7 @@ def restore(life):
     if life.has_domain:
         life.access.users = users
     life.check()
-    if cluster.arbiter and len(cluster.voters) > 1:
+    if cluster.arbiter:
         admin.add_arbiter(is_new=ARBITER in cluster.off or life.rng.random() < 0.5)
     _wait_ok(life)
     back_up(life)
