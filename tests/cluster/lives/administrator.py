@@ -50,6 +50,8 @@ class Administrator:
         self._last_host, self._text = "", ""
         #: Hosts whose disk is not as on the first day.
         self._used = set()
+        #: Nodes whose removal has begun. Advice to remove them leads in a circle.
+        self._leaving = set()
 
     # --- commands ---------------------------------------------------------------------------------
 
@@ -143,13 +145,14 @@ class Administrator:
         self._cluster.update()
         self._text = self._hosts.lab.path(self._last_host, CLUSTER_FILE).read_text()
 
-    def remove_node(self, host):
+    def remove_node(self, host, options=""):
         cluster = self._cluster
-        self.run(f"node remove {self.numbers()[host]} --yes", self.choose_node(other_than=host))
-        if host in cluster.nodes:
-            if host not in cluster.lost:
-                cluster.removed.add(host)
-            cluster.forget(host)
+        self._leaving.add(host)
+        self.run(f"node remove {self.numbers()[host]} --yes{options}", self.choose_node(other_than=host))
+        self._leaving.remove(host)
+        if host not in cluster.lost:
+            cluster.removed.add(host)
+        cluster.forget(host)
         self.note_change()
 
     def add_arbiter(self, *, is_new=True):
@@ -212,8 +215,9 @@ class Administrator:
         if cluster.resting and re.search(r"\bstart (it|them|ctdbpyd|(a )?nodes?|or delete)\b", text):
             yield "start the nodes", partial(self.power_on, *cluster.resting)
         for host, number in self.numbers().items() if cluster.lost and cluster.must_serve else ():
-            if host in cluster.lost and f"'ctdbctl node remove {number}'" in text:
-                yield f"remove {host}", partial(self.remove_node, host)
+            found = re.search(rf"'ctdbctl node remove {number}( --skip-unreachable)?'", text)
+            if found and host in cluster.lost - self._leaving:
+                yield f"remove {host}", partial(self.remove_node, host, found[1] or "")
         if not cluster.arbiter and re.search(r"add an arbiter|ctdbctl arbiter add", text):
             yield "add an arbiter", self.add_arbiter
         if re.search(r"run 'ctdbctl config apply'(?! later| when)", text):

@@ -140,9 +140,9 @@ def _make_sites(life):
     life.admin.note_change()
 
 
-def _apply_main_site(life, document, site):
+def _apply_main_site(life, document, site, options=""):
     text = yaml.safe_dump({**document, "main site": site}, sort_keys=False)
-    life.admin.run("config apply - --yes", stdin=text)
+    life.admin.run(f"config apply - --yes {options}", stdin=text)
 
 
 # --- users, shares and rights ---------------------------------------------------------------------
@@ -436,7 +436,7 @@ def lose_main_site(life):
     cluster.main_site = cluster.nodes[cluster.up[0]]
     admin.run(f"cluster promote {cluster.main_site} --yes")
     cluster.must_serve = True
-    _apply_main_site(life, admin.read_cluster_file(), cluster.main_site)
+    _apply_main_site(life, admin.read_cluster_file(), cluster.main_site, "--skip-unreachable")
     admin.note_change()
 
 
