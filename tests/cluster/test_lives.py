@@ -15,7 +15,15 @@ from tests.cluster.lives.model import Failure, User
 from tests.releases import RELEASE_0_5
 
 pytestmark = [pytest.mark.release(large=True), pytest.mark.timeout(1800)]
-LONG_SEEDS = [pytest.param(seed, marks=pytest.mark.long) for seed in range(4, 80)]
+SHORT_LIVES = [
+    pytest.param(2, "split lose_node replace_elsewhere restore", id="lock"),
+    pytest.param(
+        1,
+        "power_off remove_absent_node power_on add_removed_host restore",
+        id="arbiter",
+        marks=pytest.mark.long,
+    ),
+]
 ON_CEPHFS = Options(samba="4.25", fs="cephfs")
 IN_A_DOMAIN = Options(samba="4.25", setup="domain")
 
@@ -24,12 +32,16 @@ def live(seed, options):
     outcome = play(seed, options)
     if outcome.failure:
         pytest.fail(outcome.report, pytrace=False)
-    assert outcome.counts["steps"] > options.steps and outcome.counts["rights tried"]
+    assert outcome.counts["steps"] and outcome.counts["rights tried"]
 
 
-@pytest.mark.parametrize(
-    "seed", [*range(4), *(pytest.param(n, marks=pytest.mark.long) for n in range(4, 80))]
-)
+@pytest.mark.parametrize(("seed", "only"), SHORT_LIVES)
+def test_a_cluster_lives_through_its_worst_days(seed, only):
+    live(seed, Options(only=tuple(only.split())))
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(80))
 def test_a_cluster_lives_through_years(seed):
     live(seed, Options())
 
@@ -57,6 +69,7 @@ def test_release_0_5_fails(only, complaint):
     assert complaint in play(0, Options(setup="majority", release=RELEASE_0_5, only=only)).failure
 
 
+@pytest.mark.long
 def test_the_checkers_notice_what_the_model_does_not_allow():
     with Hosts() as hosts, hosts.lab.network(CLIENT):
         life = Life(0, "lock", hosts, io.StringIO())

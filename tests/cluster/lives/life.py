@@ -198,7 +198,7 @@ class Life:
         self.counts["steps"] += 1
 
     def _check_nodes(self):
+        problems = self.checkers.ids() or self.checkers.node_lists()
         for host in self.cluster.up:
-            if problems := self.checkers.rights(self.hosts.lab.address(host)):
-                return problems
-        return self.checkers.ids() + self.checkers.node_lists()
+            problems = problems or self.checkers.rights(self.hosts.lab.address(host))
+        return problems
