@@ -162,7 +162,7 @@ def test_nodes_that_are_lost_for_good_are_removed():
         for host in ("n3", "n4"):
             cluster.stop(host)
         lab.wait_for("n0", "ctdbctl --json node list | grep -o DISCONNECTED | sed -n 2p | grep .")
-        assert "--skip-unreachable" in run("node remove 4 --yes", 1)
+        assert "'ctdbctl node remove 3 --skip-unreachable'" in run("node remove 4 --yes", 1)
         assert "disable ctdbpyd there" in run("node remove 4 --yes --skip-unreachable")
         assert "'ctdbctl node remove 3'" in run("ip add 10.78.0.201", 1)
         run("node remove 3 --yes")

@@ -163,9 +163,11 @@ def make_plan(
     # New nodes need not run yet.
     unreachable = tuple(sorted(known.intersection(members) - set(reachable)))
     if unreachable and not skip_unreachable:
+        # Without the option, the removals of two absent nodes would each advise the other.
+        option = " --skip-unreachable" if len(known.difference(connected(nodes))) > 1 else ""
         raise ClientError(
             f"cannot apply '{source}': no daemon answers on node {format_pnns(unreachable)}; start it"
-            f"{other_ways}; if it is gone for good, run 'ctdbctl node remove {unreachable[0]}'"
+            f"{other_ways}; if it is gone for good, run 'ctdbctl node remove {unreachable[0]}{option}'"
         )
     _check_deleted(new_file, nodes, reachable, source)
     if problem := why_not_reload(cluster.connection, nodes, members):
