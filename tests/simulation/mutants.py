@@ -525,7 +525,7 @@ TABLE: tuple[Mutant, ...] = (
         for name, patch, first in (
             ("each node goes by its own files", mistakes.each_node_goes_by_its_own_files, 1),
             ("the old rule is not asked", mistakes.the_old_rule_is_not_asked, 157),
-            ("nodes that are away are not waited for", mistakes.nodes_that_are_away_are_not_waited_for, 44),
+            ("nodes that are away are not waited for", mistakes.nodes_that_are_away_are_not_waited_for, 223),
             ("who has no records yet counts", mistakes.who_has_no_records_yet_counts, 213),
         )
     ),
