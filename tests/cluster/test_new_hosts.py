@@ -15,7 +15,7 @@ from ctdbpy.lab.services import PASSWORD
 
 pytestmark = [pytest.mark.release, pytest.mark.timeout(900)]
 
-FSAL, MODULE = "/usr/lib/*/ganesha/libfsalvfs.so", "/usr/lib/*/samba/vfs/acl_xattr.so"
+FSAL, MODULE = "/usr/lib/*/ganesha", "/usr/lib/*/samba/vfs/acl_xattr.so"
 SECRET = "/etc/mail.chap"
 
 
@@ -87,8 +87,9 @@ def test_a_node_is_added_while_another_is_off():
 
 
 def hide(bed, host, pattern):
-    """Make a file of a package unusable on one host."""
-    bed.lab.shell(host, f"mount --bind /dev/null {pattern}")
+    """Take a file, or all files of a directory, from one host. NFS-Ganesha ends at an empty library."""
+    mount = "mount -t tmpfs none" if pattern == FSAL else "mount --bind /dev/null"
+    bed.lab.shell(host, f"{mount} {pattern}")
 
 
 def wait_nfs(bed):
