@@ -160,7 +160,7 @@ def test_a_lun_needs_a_public_address_only_for_a_second_node(lab, host):
 
     host.shell(f"ctdbctl ip add {public}/24")
     for new in (leased, public):
-        host.shell(f"ctdbctl lun set {TARGET} --address {new} --yes")
+        host.shell(f"ctdbctl lun set {TARGET} {new} --yes")
         assert use_disk(lab, new, "read 0 8 letters") == "done"
         assert use_disk(lab, new, "identity") == identity
         host.wait_for("ctdbctl script run monitor && ctdbctl status --check")
