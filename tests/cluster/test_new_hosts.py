@@ -141,7 +141,7 @@ def test_a_node_that_serves_less_takes_no_address(tmp_path):
 
         # What all nodes lack is reported, and moves nothing.
         bed.on_all_nodes(lambda host: hide(bed, host, MODULE))
-        lab.wait_for("n0", "ctdbctl status --check | grep '^WARNING: node 0.*1.*share_module_missing'")
+        lab.wait_for("n0", "ctdbctl status --check | grep '^WARNING: nodes 0.*1.*share_module_missing'")
         lab.shell("n0", "ctdb nodestatus all")
 
 
