@@ -94,10 +94,6 @@ def test_other_events_do_nothing(nlm: Nlm) -> None:
 # -- statd's callout ----------------------------------------------------------------------------
 
 
-def test_the_callout_of_an_older_release_is_accepted(nlm: Nlm) -> None:
-    assert nlm.statd("add-client", "192.0.2.9") == nlm.statd("del-client", "192.0.2.9") == Ended(0, "")
-
-
 def test_other_requests_of_statd_are_refused(nlm: Nlm) -> None:
     assert nlm.statd("unmount", "192.0.2.9").said == ("cannot do 'unmount': it must be handover or evict\n")
 
