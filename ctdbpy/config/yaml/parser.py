@@ -101,7 +101,7 @@ class _Loader(yaml.SafeLoader):
         super().__init__(text)
         self._values, self._values_max = 0, values_max
 
-    def compose_node(self, parent: yaml.Node | None, index: int) -> yaml.Node | None:
+    def compose_node(self, parent: yaml.Node | None, index: yaml.Node | int | None) -> yaml.Node:
         if self.check_event(yaml.AliasEvent):
             raise _UnsupportedYaml(
                 None,

@@ -169,6 +169,7 @@ def _comments_between(text: str, start: int, end: int) -> list[str]:
     comments: list[str] = []
     position = start
     for token in yaml.scan(text, yaml.BaseLoader):
+        assert token.start_mark is not None and token.end_mark is not None, "the scanner marks each token"
         if start <= token.start_mark.index < end:
             comments += re.findall(r"#.*", text[position : token.start_mark.index])
             position = max(position, token.end_mark.index)
