@@ -15,7 +15,7 @@ from ctdbpy.servers.iscsi.supervisor_client import write_declaration
 from ctdbpy.servers.nfs.servers.ganesha_configuration import GaneshaConfiguration
 from ctdbpy.servers.smb.smb_conf import SambaConfiguration
 from ctdbpy.servers.storage import shares
-from tests.unit.servers.storage.test_shares import event, sharing_of
+from tests.unit.servers.storage.test_shares import make_node, sharing_of
 
 MOUNTS = ("/ rw - ext4 disk rw", "/ceph rw - ceph nas rw", "/filer rw - nfs4 filer:/ rw")
 
@@ -37,7 +37,7 @@ def gap(tmp_path, monkeypatch):
 def serve(home, directories, direct):
     """Run the health check of a server, with the checks of its shares turned off."""
     server = replace(sharing_of(home), shares=directories, direct_storage=direct)
-    shares.check(event(home, SKIP="yes"), server)
+    shares.check(make_node(home, SKIP="yes"), server)
 
 
 @pytest.mark.parametrize(
