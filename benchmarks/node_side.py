@@ -33,7 +33,8 @@ COMMANDS = {
         "share add": [("n0", "ctdbctl share add team{n} /cluster/team{n} --write @users")],
         "share grant": [("n0", "ctdbctl share grant team{n} user{n}")],
         "status": [("n0", "ctdbctl status")],
-        "ctdb pnn": [("n0", "ctdb pnn")],
+        # A lab's `ctdb` is Debian's.
+        "ctdb pnn": [("n0", f"{sys.executable} -P -m ctdbpy.cli.compat.ctdb pnn")],
     },
     "debian": {
         "user add": [
