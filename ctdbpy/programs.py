@@ -22,6 +22,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from typing import IO, Final, NoReturn
 
+from ctdbpy import syscalls
 from ctdbpy.errors import ProgramError, ProgramNotStarted, ProgramTimeout
 
 #: How long to wait for a killed process.
@@ -160,7 +161,7 @@ def _wait(pid: int, timeout_s: float | None, title: str, copy: tuple[int, int] |
     copy: A pipe, and the file that gets what the child writes to it.
     """
     deadline_s = time.monotonic() + (timeout_s or 0)
-    with open(os.pidfd_open(pid), "rb", buffering=0) as pidfd:
+    with open(syscalls.pidfd_open(pid), "rb", buffering=0) as pidfd:
         events = select.poll()
         events.register(pidfd, select.POLLIN)
         if copy:
@@ -193,7 +194,7 @@ def _kill(pid: int, pidfd: IO[bytes]) -> None:
 @contextmanager
 def _memory_file() -> Iterator[IO[bytes]]:
     """A file that needs no disk, which may be full."""
-    with open(os.memfd_create("program"), "r+b") as file:
+    with open(syscalls.memfd_create("program"), "r+b") as file:
         yield file
 
 

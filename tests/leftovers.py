@@ -14,6 +14,8 @@ import time
 from dataclasses import dataclass
 from pathlib import Path
 
+from ctdbpy import syscalls
+
 MARK_VARIABLE = "CTDBPY_TEST_RUN"
 
 
@@ -39,7 +41,7 @@ def find(mark: str) -> list[Leftover]:
             continue
         pid = int(folder.name)
         try:
-            pidfd = os.pidfd_open(pid)
+            pidfd = syscalls.pidfd_open(pid)
         except OSError:
             continue  # gone meanwhile, or a thread
         try:
@@ -82,7 +84,7 @@ def end(mark: str) -> list[str]:
             break
         for leftover in leftovers:
             killed.append(str(leftover))
-            signal.pidfd_send_signal(leftover.pidfd, signal.SIGKILL)
+            syscalls.pidfd_send_signal(leftover.pidfd, signal.SIGKILL)
         for stubborn in wait_gone(leftovers, 5):
             os.close(stubborn.pidfd)
     return killed

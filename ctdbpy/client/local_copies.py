@@ -8,6 +8,7 @@ import os
 from functools import partial
 from typing import Final
 
+from ctdbpy import syscalls
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.client.presence import local_path
@@ -29,7 +30,7 @@ def read(connection: Connection, name: str) -> dict[bytes, bytes]:
     read = partial(_read_between_commits, path)
     try:
         content = read() or Cluster(connection, limit_s=_LOCK_TIMEOUT_S).until(f"'{path}' is unlocked", read)
-        with open(os.memfd_create(name), "wb", buffering=0) as copy:
+        with open(syscalls.memfd_create(name), "wb", buffering=0) as copy:
             copy.write(content)
             with Tdb.open(f"/proc/self/fd/{copy.fileno()}", open_flags=os.O_RDWR) as tdb:
                 # Without this, libtdb would lock and unlock each of its 100,001 chains.

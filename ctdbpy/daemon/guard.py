@@ -17,6 +17,7 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import Final
 
+from ctdbpy import syscalls
 from ctdbpy.core import inputs
 from ctdbpy.core.effects import UpdateGuard
 from ctdbpy.core.inputs import PeerState
@@ -102,7 +103,7 @@ class Guard:
         #: Called with whether a lease is needed, and how many µs the guard has to write the first one.
         self.on_lease: list[Callable[[bool, int], None]] = [poller.require_lease]
         #: Shared memory to which the guard writes the lease.
-        self.memory_fd = os.memfd_create("ctdbpy-guard", os.MFD_CLOEXEC)
+        self.memory_fd = syscalls.memfd_create("ctdbpy-guard")
         os.ftruncate(self.memory_fd, mmap.PAGESIZE)
         self._page = mmap.mmap(self.memory_fd, mmap.PAGESIZE)
         #: Eventfd that the guard signals when the lease on addresses became shorter.

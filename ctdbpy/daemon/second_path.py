@@ -18,6 +18,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from ctdbpy import syscalls
 from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Condition
 from ctdbpy.config.parsing.addresses import is_local_address
@@ -194,7 +195,7 @@ class SecondPath:
         """Returns the first error, or ""."""
         argv = ["ip", "-6" if ":" in self.address else "-4", "-force", "-batch", "-"]
         try:
-            with os.fdopen(os.memfd_create("routes"), "wb", buffering=0) as batch:
+            with os.fdopen(syscalls.memfd_create("routes"), "wb", buffering=0) as batch:
                 os.pwrite(batch.fileno(), "".join(f"{each}\n" for each in lines).encode(), 0)
                 child = self.children.spawn(argv, stdin=batch.fileno(), collect_output=True)
             ended = await child.finish(_IP_TIMEOUT_S)

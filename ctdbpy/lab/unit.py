@@ -23,6 +23,7 @@ import socket
 import struct
 import subprocess
 import sys
+import threading
 import time
 
 #: Events. An end is STOPPED if a request has caused it.
@@ -99,7 +100,7 @@ def _run(argv: list[str], unit: dict[str, str]) -> tuple[int, str]:
         notices.bind(NOTIFY_SOCKET)
         daemon = subprocess.Popen(argv, env=environment, start_new_session=True)
         _report(STARTED, daemon.pid)
-        with open(os.pidfd_open(daemon.pid), "rb") as end:
+        with _watch_exit(daemon.pid) as end:
             cause = _watch(notices, daemon.pid, end.fileno(), watchdog_s)
     if cause in (_WATCHDOG, RESTART, STOP):
         is_hung = cause == _WATCHDOG
@@ -146,6 +147,18 @@ def _seconds(text: str) -> float:
 
 def _report(kind: str, number: int) -> None:
     print(f"unit: at {time.time():.3f}: {kind} {number}", flush=True)
+
+
+def _watch_exit(pid: int) -> socket.socket:
+    """Return a socket that is readable when a child has ended. Some builds of Python lack `os.pidfd_open`."""
+    end, other_end = socket.socketpair()
+
+    def wait() -> None:
+        with other_end, contextlib.suppress(ChildProcessError):
+            os.waitid(os.P_PID, pid, os.WEXITED | os.WNOWAIT)
+
+    threading.Thread(target=wait, daemon=True).start()
+    return end
 
 
 if __name__ == "__main__":

@@ -17,6 +17,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from ctdbpy import syscalls
 from ctdbpy.errors import ServiceError
 from ctdbpy.runtime import addresses, commands, state
 from ctdbpy.runtime.node import Node
@@ -219,7 +220,7 @@ def open_pidfd(process: str) -> int | None:
     if not process or identify(pid) != process:
         return None
     with suppress(ProcessLookupError):
-        pidfd = os.pidfd_open(pid)
+        pidfd = syscalls.pidfd_open(pid)
         if identify(pid) == process:
             return pidfd
         os.close(pidfd)
@@ -402,14 +403,14 @@ def _signal_and_wait(pids: list[int], signum: signal.Signals, timeout_s: float) 
     try:
         for pid in pids:
             try:
-                pidfd = os.pidfd_open(pid)
+                pidfd = syscalls.pidfd_open(pid)
             except ProcessLookupError:
                 continue
             waiting[pidfd] = pid
             # Register first: if the process has exited meanwhile, its descriptor is readable at once.
             poll.register(pidfd, select.POLLIN)
             with suppress(ProcessLookupError):
-                signal.pidfd_send_signal(pidfd, signum)
+                syscalls.pidfd_send_signal(pidfd, signum)
         alive = dict(waiting)
         while alive and (remaining_s := deadline_s - time.monotonic()) > 0:
             for pidfd, _ in poll.poll(remaining_s * 1000):

@@ -23,6 +23,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any, Final
 
+from ctdbpy import syscalls
 from ctdbpy.daemon.helpers import lock_helper
 from ctdbpy.waiting import readable
 
@@ -151,7 +152,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     if parent == 1:
         # The parent is now process 1, so the daemon that wanted the lock has exited.
         return 1
-    parent_pidfd = os.pidfd_open(parent)
+    parent_pidfd = syscalls.pidfd_open(parent)
     wakeup_read, wakeup_write = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
     signal.set_wakeup_fd(wakeup_write)
     signal.signal(signal.SIGTERM, lambda _number, _frame: None)

@@ -18,6 +18,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import IO, Any, Final, Self
 
+from ctdbpy import syscalls
 from ctdbpy.config.parsing.addresses import is_local_address
 from ctdbpy.errors import ClientError, ProgramError, ProgramNotStarted
 from ctdbpy.programs import ProgramResult, kill_program, run_program
@@ -217,7 +218,7 @@ def extract_error(stderr: str, address: str) -> str:
 
 def memory_file() -> IO[bytes]:
     """A file in memory only, because it may hold secrets."""
-    return open(os.memfd_create("ctdbpy"), "w+b")
+    return open(syscalls.memfd_create("ctdbpy"), "w+b")
 
 
 def write_file_script(path: Path, mode: int) -> str:

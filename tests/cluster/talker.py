@@ -21,6 +21,7 @@ import sys
 import time
 from typing import Final
 
+from ctdbpy import syscalls
 from ctdbpy.core import inputs
 from ctdbpy.core.effects import AddAddress
 from ctdbpy.daemon.addresses import AddressHelper
@@ -89,7 +90,7 @@ async def _hold(places: list[tuple[str, ...]]) -> None:
     left = set(range(len(places)))
     wanted = {address for address, _prefix, _interface in places}
     told: list[int | None] = []
-    lease = os.memfd_create("lease")
+    lease = syscalls.memfd_create("lease")
     os.ftruncate(lease, 4096)
 
     def happened(event: inputs.Input) -> None:

@@ -16,6 +16,7 @@ from typing import Final
 
 import pytest
 
+from ctdbpy import syscalls
 from ctdbpy.core.inputs import HostAddress, LinkState
 from ctdbpy.host.ip.announcements import pack_address
 from ctdbpy.host.ip.raw_packets import ArpKind
@@ -519,7 +520,7 @@ def test_a_new_helper_takes_over_the_addresses_of_a_killed_one(stage: Stage) -> 
 def test_addresses_are_silent_from_the_end_of_the_lease_until_the_daemon_resumes_them(stage: Stage) -> None:
     """The daemon does nothing meanwhile. The guard has written until when the node may serve."""
     holder = stage.hold("n0")
-    page_fd = os.memfd_create("lease")
+    page_fd = syscalls.memfd_create("lease")
     os.ftruncate(page_fd, mmap.PAGESIZE)
     with mmap.mmap(page_fd, mmap.PAGESIZE) as page:
         shortened = os.eventfd(0)
@@ -573,7 +574,7 @@ def test_a_silent_host_drops_an_address_that_another_one_announces(
 def test_a_paused_host_uses_no_address_after_its_lease(stage: Stage, lease_s: float | None) -> None:
     holder = stage.hold("n0")
     server = stage.serve("n0")
-    page_fd = os.memfd_create("lease")
+    page_fd = syscalls.memfd_create("lease")
     os.ftruncate(page_fd, mmap.PAGESIZE)
     with mmap.mmap(page_fd, mmap.PAGESIZE) as page:
         shortened = os.eventfd(0)
@@ -616,7 +617,7 @@ def test_a_paused_host_uses_no_address_after_its_lease(stage: Stage, lease_s: fl
 @pytest.mark.parametrize("cause", ["an order", "the end of the lease"])
 def test_with_reset_first_clients_are_reset_before_their_address_is_silent(stage: Stage, cause: str) -> None:
     holder, server = stage.hold("n0"), stage.serve("n0")
-    page_fd, shortened = os.memfd_create("lease"), os.eventfd(0)
+    page_fd, shortened = syscalls.memfd_create("lease"), os.eventfd(0)
     os.ftruncate(page_fd, mmap.PAGESIZE)
     with mmap.mmap(page_fd, mmap.PAGESIZE) as page:
         socket.send_fds(holder.ours, [b"lease 10000000\nreset_first 1\n"], [page_fd, shortened])
@@ -637,7 +638,7 @@ def test_with_reset_first_clients_are_reset_before_their_address_is_silent(stage
 def _leased_holder(stage: Stage, owner: str) -> Holder:
     """A helper on n0 whose lease does not end."""
     holder = stage.hold("n0")
-    page_fd, shortened = os.memfd_create("lease"), os.eventfd(0)
+    page_fd, shortened = syscalls.memfd_create("lease"), os.eventfd(0)
     os.ftruncate(page_fd, mmap.PAGESIZE)
     socket.send_fds(holder.ours, [f"owner {owner}\nlease 3600000000\n".encode()], [page_fd, shortened])
     os.close(page_fd)
@@ -754,7 +755,7 @@ def test_a_probe_shows_whether_an_interface_accepts_addresses_and_leaves_none(st
 def test_addresses_of_a_killed_helper_are_not_used_after_its_lease(stage: Stage) -> None:
     """The daemon was killed, too, so no process removes the addresses."""
     killed = stage.hold("n0")
-    page_fd = os.memfd_create("lease")
+    page_fd = syscalls.memfd_create("lease")
     os.ftruncate(page_fd, mmap.PAGESIZE)
     with mmap.mmap(page_fd, mmap.PAGESIZE) as page:
         shortened = os.eventfd(0)

@@ -17,6 +17,7 @@ from dataclasses import asdict
 from pathlib import Path
 from typing import Any, Final, TypedDict
 
+from ctdbpy import syscalls
 from ctdbpy.admin.bootstrap import host_facts, host_lacks, lost_majority, peer_comparison
 from ctdbpy.admin.bootstrap.host_needs import HostNeeds
 from ctdbpy.admin.bootstrap.plan import SOURCE
@@ -231,7 +232,7 @@ def _stop(paths: Paths) -> None:
     """Stop the daemon if it runs, and wait for it to exit."""
     try:
         with Connection(paths.socket) as connection:
-            process = os.pidfd_open(connection.control(Control.GET_PID).status)
+            process = syscalls.pidfd_open(connection.control(Control.GET_PID).status)
             # It may exit before it answers.
             with suppress(CtdbpyError):
                 connection.control(Control.SHUTDOWN)

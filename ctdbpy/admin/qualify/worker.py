@@ -32,6 +32,7 @@ from types import FrameType
 from typing import Any, Final
 
 import ctdbpy
+from ctdbpy import syscalls
 from ctdbpy.admin.qualify import agent
 from ctdbpy.admin.qualify.protocol import HEARTBEAT_INTERVAL_S, PROTOCOL_VERSION
 
@@ -122,7 +123,7 @@ class QualifyWorker:
                 with suppress(OSError):
                     os.unlink(path)
             os._exit(0)
-        pidfd = os.pidfd_open(pid)
+        pidfd = syscalls.pidfd_open(pid)
         if not select.select([pidfd], [], [], CLEANUP_TIMEOUT_S)[0]:
             os.kill(pid, signal.SIGKILL)
 

@@ -16,6 +16,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from ctdbpy import syscalls
 from ctdbpy.errors import StoreError
 from ctdbpy.host.process.descriptions import describe_process
 from ctdbpy.store.databases import DatabaseInUse, DatabaseKind, open_database
@@ -45,9 +46,9 @@ def _kill_openers(path: Path, until_s: float) -> None:
     # The program that has started this daemon is no leftover.
     while (pid := find_opener(path)) not in (0, os.getppid()) and time.monotonic() < until_s:
         with suppress(ProcessLookupError):
-            pidfd, name = os.pidfd_open(pid), describe_process(pid)
+            pidfd, name = syscalls.pidfd_open(pid), describe_process(pid)
             try:
-                signal.pidfd_send_signal(pidfd, signal.SIGKILL)
+                syscalls.pidfd_send_signal(pidfd, signal.SIGKILL)
                 log.warning("killed %s: it has outlived the last daemon, and keeps '%s' open", name, path)
                 readable([pidfd], max(0.0, until_s - time.monotonic()))
             finally:

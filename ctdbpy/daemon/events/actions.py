@@ -11,6 +11,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
+from ctdbpy import syscalls
 from ctdbpy.core.effects import RunAction
 from ctdbpy.core.inputs import ActionFinished
 from ctdbpy.errors import HostError
@@ -52,7 +53,7 @@ class ActionRunner:
         trust = "trusted" if effect.is_trusted else "untrusted"
         argv = [sys.executable, "-P", "-m", "ctdbpy.services.run_action", trust]
         # The request may contain a password, so it is neither an argument nor a file on disk.
-        with os.fdopen(os.memfd_create("action"), "w+b") as request:
+        with os.fdopen(syscalls.memfd_create("action"), "w+b") as request:
             request.write(effect.request)
             request.seek(0)
             child = self._children.spawn(

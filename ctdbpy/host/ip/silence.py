@@ -13,6 +13,7 @@ from collections.abc import Callable, Collection, Iterable
 from contextlib import suppress
 from typing import Final
 
+from ctdbpy import syscalls
 from ctdbpy.host.ip import raw_packets, xfrm
 from ctdbpy.host.ip.connections import attach_filter
 
@@ -99,12 +100,12 @@ class PausedProcesses:
         for pid in self._paused.keys() - to_pause:
             pidfd = self._paused.pop(pid)
             with suppress(OSError):
-                signal.pidfd_send_signal(pidfd, signal.SIGCONT)
+                syscalls.pidfd_send_signal(pidfd, signal.SIGCONT)
             os.close(pidfd)
         for pid in to_pause - self._paused.keys():
             with suppress(OSError):
-                self._paused[pid] = os.pidfd_open(pid)
-                signal.pidfd_send_signal(self._paused[pid], signal.SIGSTOP)
+                self._paused[pid] = syscalls.pidfd_open(pid)
+                syscalls.pidfd_send_signal(self._paused[pid], signal.SIGSTOP)
 
 
 def _announced_address(kind: int, packet: bytes) -> bytes:

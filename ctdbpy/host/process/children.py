@@ -17,6 +17,7 @@ import subprocess
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 
+from ctdbpy import syscalls
 from ctdbpy.errors import HostError
 
 OUTPUT_BYTES_MAX = 64 * 1024
@@ -82,7 +83,7 @@ class Child:
             self._loop.add_reader(self._output_fd, self._on_output)
         # A pidfd becomes readable when the process exits, so neither a SIGCHLD handler nor a thread is
         # needed.
-        self._pidfd = os.pidfd_open(process.pid)
+        self._pidfd = syscalls.pidfd_open(process.pid)
         self._loop.add_reader(self._pidfd, self._on_exit)
 
     @property

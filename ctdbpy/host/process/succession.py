@@ -16,6 +16,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from ctdbpy import syscalls
 from ctdbpy.errors import HostError
 from ctdbpy.host.process.pidfile import find_holder
 from ctdbpy.waiting import readable
@@ -46,14 +47,14 @@ def take_over(path: Path, daemon: socket.socket, *, grace_s: float = 0.0) -> boo
 
 def _end_holder(path: Path, pid: int, grace_s: float) -> None:
     with suppress(ProcessLookupError):
-        pidfd = os.pidfd_open(pid)
+        pidfd = syscalls.pidfd_open(pid)
         try:
             if find_holder(path) != pid:
                 return  # It has exited, and another process may have got its pid.
             if grace_s:
-                signal.pidfd_send_signal(pidfd, signal.SIGCONT)
+                syscalls.pidfd_send_signal(pidfd, signal.SIGCONT)
             if not readable([pidfd], grace_s):
-                signal.pidfd_send_signal(pidfd, signal.SIGKILL)
+                syscalls.pidfd_send_signal(pidfd, signal.SIGKILL)
                 readable([pidfd], KILL_TIMEOUT_S)
         finally:
             os.close(pidfd)

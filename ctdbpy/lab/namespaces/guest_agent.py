@@ -136,7 +136,8 @@ def _execute(host: socket.socket) -> None:
         _send(host, _STATUS, b"%d" % _NOT_FOUND)
         return
     assert child.stdout and child.stderr, "both are pipes"
-    with child.stdout, child.stderr, open(os.pidfd_open(child.pid), "rb") as end:
+    pidfd = os.pidfd_open(child.pid)  # noqa: TID251 (a guest runs Debian's Python)
+    with child.stdout, child.stderr, open(pidfd, "rb") as end:
         in_background(_obey, frames, child)
         outputs = {child.stdout.fileno(): 1, child.stderr.fileno(): 2}
         while (ready := select.select([*outputs, end.fileno()], [], [])[0]) != [end.fileno()]:

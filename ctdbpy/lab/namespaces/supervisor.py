@@ -13,6 +13,7 @@ import sys
 from pathlib import Path
 from types import FrameType
 
+from ctdbpy import syscalls
 from ctdbpy.errors import LabError
 from ctdbpy.lab.namespaces import kernel, state_dirs, switch
 from ctdbpy.lab.namespaces.state_dirs import Ownership, ProcessIdentity, StateDir
@@ -30,7 +31,7 @@ def main() -> None:
     try:
         owner = int(owner_pid)
         # Done first: if the owner is gone already, this raises an error and nothing is built.
-        watched = [os.pidfd_open(owner)] if owner else []
+        watched = [syscalls.pidfd_open(owner)] if owner else []
         state_dir.write_ownership(
             Ownership(ProcessIdentity.of(os.getpid()), ProcessIdentity.of(owner) if owner else None)
         )
@@ -38,7 +39,7 @@ def main() -> None:
         state_dir.inside.symlink_to(f"/proc/{switch_pid}/root")
         os.close(ready)
         # Wait until the switch has gone down, because it was told to, or until the owner dies.
-        readable([os.pidfd_open(switch_pid), *watched])
+        readable([syscalls.pidfd_open(switch_pid), *watched])
     finally:
         if switch_pid is not None:
             os.kill(switch_pid, signal.SIGKILL)

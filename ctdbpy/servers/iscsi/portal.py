@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Any, Final
 
 import ctdbpy
+from ctdbpy import syscalls
 from ctdbpy.config.schema import mounts
 from ctdbpy.config.services.iscsi_model import Target
 from ctdbpy.errors import HostError, ServiceError
@@ -268,7 +269,7 @@ class Portal:
 
     async def _start_locker(self, tgtd: Child, files: list[str]) -> bool:
         """Start a locker for these files, and return whether it is done. The tgtd keeps serving."""
-        pidfd = os.pidfd_open(tgtd.pid)
+        pidfd = syscalls.pidfd_open(tgtd.pid)
         try:
             request = {"files": files, "tgtd": pidfd}
             locker, report = self._launch(self._locker_children, request, signal.SIGTERM, pidfd)

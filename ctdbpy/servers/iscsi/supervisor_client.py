@@ -15,6 +15,7 @@ import time
 from pathlib import Path
 from typing import Any, Final
 
+from ctdbpy import syscalls
 from ctdbpy.errors import ServiceError
 from ctdbpy.host.process.agent_calls import through_agent
 from ctdbpy.runtime.node import Node
@@ -148,14 +149,14 @@ def kill(lock_file: Path, what: str, *, timeout_s: float = KILL_TIMEOUT_S) -> No
     deadline_s = time.monotonic() + timeout_s
     while (pid := lock_holder(lock_file)) > 0:
         try:
-            pidfd = os.pidfd_open(pid)
+            pidfd = syscalls.pidfd_open(pid)
         except ProcessLookupError:
             continue  # The process has just exited, and its lock with it.
         try:
             # Another process may have got this id since. The lock shows whether it is still the same one.
             if lock_holder(lock_file) != pid:
                 continue
-            signal.pidfd_send_signal(pidfd, signal.SIGKILL)
+            syscalls.pidfd_send_signal(pidfd, signal.SIGKILL)
             remaining_s = max(0.0, deadline_s - time.monotonic())
             if not readable([pidfd], remaining_s):
                 raise ServiceError(

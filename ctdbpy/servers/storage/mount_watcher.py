@@ -16,6 +16,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Final, NoReturn
 
+from ctdbpy import syscalls
 from ctdbpy.config.schema import mounts
 from ctdbpy.errors import CheckError, CtdbpyError
 from ctdbpy.runtime import jobs, options, subjects
@@ -123,7 +124,7 @@ class _Server:
             self.pid = os.fork()
             if self.pid == 0:
                 _handle_in_child(self.node, self.service, EVENT)
-            self.pidfd = os.pidfd_open(self.pid)
+            self.pidfd = syscalls.pidfd_open(self.pid)
 
     def reap(self) -> None:
         assert self.pidfd is not None

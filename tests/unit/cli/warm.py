@@ -21,6 +21,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
+from ctdbpy import syscalls
 from ctdbpy.store.workers.pdeathsig import die_with_parent
 
 LIBRARIES = (
@@ -78,7 +79,7 @@ def _serve(outputs: Sequence[str]) -> None:
             die_with_parent(own)
             _be_the_program(order, outputs)
             return
-        ended = os.pidfd_open(pid)
+        ended = syscalls.pidfd_open(pid)
         is_in_time = select.select([ended], [], [], order["limit_s"])[0]
         os.close(ended)
         os.kill(pid, signal.SIGKILL)

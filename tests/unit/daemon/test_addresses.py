@@ -10,6 +10,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from ctdbpy import syscalls
 from ctdbpy.core import effects
 from ctdbpy.core.inputs import AddressDone, HostAddress, Input, InterfacesChanged, LinkState
 from ctdbpy.daemon.addresses import AddressHelper, FakeAddresses, parse_snapshot
@@ -67,7 +68,7 @@ def test_orders_that_the_kernel_never_finishes_fail_in_time(monkeypatch: pytest.
             happened.append(event)
             failed.set()
 
-        lease = os.memfd_create("lease")
+        lease = syscalls.memfd_create("lease")
         # The helper is not started, which looks the same as a helper whose every call hangs.
         addresses = AddressHelper(Children(), (lease, lease), take, realtime=False)
         for deed in (1, 2):
@@ -94,7 +95,7 @@ def test_orders_without_a_helper_go_to_the_next_one(
     wake = Connection(SockAddr("10.0.0.9", 1234), SockAddr("10.0.0.1", 445))
 
     async def run() -> str:
-        lease = os.memfd_create("lease")
+        lease = syscalls.memfd_create("lease")
         addresses = AddressHelper(Children(), (lease, lease), lambda _event: None, realtime=True)
         addresses.execute(effects.AddAddress(1, "10.0.0.1", 24, "eth0"))
         addresses.execute(effects.SendTickles((wake,)))
@@ -123,7 +124,7 @@ def test_a_new_helper_learns_to_reset_clients_before_it_is_told_to_be_silent(
     monkeypatch.setattr("ctdbpy.daemon.processes.helper_process.start_helper", lambda *_a, **_k: started)
 
     async def run() -> list[str]:
-        lease = os.memfd_create("lease")
+        lease = syscalls.memfd_create("lease")
         addresses = AddressHelper(Children(), (lease, lease), lambda _event: None, realtime=False)
         addresses.execute(effects.ResetBeforeSilence(is_on=True))
         addresses.execute(effects.SilenceAddresses(1))

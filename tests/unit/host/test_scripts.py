@@ -14,6 +14,7 @@ from pathlib import Path
 
 import pytest
 
+from ctdbpy import syscalls
 from ctdbpy.host.process.children import Children
 from ctdbpy.host.process.stacks import describe_group
 from ctdbpy.host.script_files import enable_script, list_scripts
@@ -221,7 +222,7 @@ def test_cancelling_kills_the_script_under_way_with_its_group(tmp_path: Path) ->
             ScriptsRun(children, os.environ).run(list_scripts(tmp_path), ("monitor",), timeout_s=LIMIT_S)
         )
         sleeper = int(await asyncio.to_thread(begun.read_text))
-        pidfd = os.pidfd_open(sleeper)
+        pidfd = syscalls.pidfd_open(sleeper)
         task.cancel()
         with pytest.raises(asyncio.CancelledError):
             await task

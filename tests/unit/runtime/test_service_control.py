@@ -14,6 +14,7 @@ from pathlib import Path
 
 import pytest
 
+from ctdbpy import syscalls
 from ctdbpy.errors import ServiceError
 from ctdbpy.runtime import addresses, service_control
 from ctdbpy.runtime.node import Node
@@ -111,7 +112,7 @@ def test_a_process_that_ends_just_as_it_is_stopped_is_not_waited_for(
     stub: Stub, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     child = subprocess.Popen(["sleep", "60"])
-    opened = os.pidfd_open
+    opened = syscalls.pidfd_open
 
     def open_too_late(pid: int) -> int:
         handle = opened(pid)
@@ -119,7 +120,7 @@ def test_a_process_that_ends_just_as_it_is_stopped_is_not_waited_for(
         child.wait()
         return handle
 
-    monkeypatch.setattr(os, "pidfd_open", open_too_late)
+    monkeypatch.setattr(syscalls, "pidfd_open", open_too_late)
     # With any time limit, the remaining process would be reported as a survivor.
     assert service_control._signal_and_wait([child.pid], signal.SIGKILL, 0.1) == []
 

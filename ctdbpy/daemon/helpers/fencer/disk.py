@@ -20,6 +20,7 @@ import time
 from pathlib import Path
 from typing import Final
 
+from ctdbpy import syscalls
 from ctdbpy.core.fencing import disk_heartbeat
 from ctdbpy.core.fencing.disk_heartbeat import READ_INTERVAL_S, DiskHeartbeatProtocol
 from ctdbpy.core.inputs import DiskPeerState
@@ -154,14 +155,14 @@ class DiskHeartbeatLoop:
             case disk_heartbeat.KillDaemon():
                 text = "killing the hung daemon, because other nodes ask this node to self-fence"
                 self._daemon.send(LogLine(False, text))
-                signal.pidfd_send_signal(self._daemon_fd, signal.SIGKILL)
+                syscalls.pidfd_send_signal(self._daemon_fd, signal.SIGKILL)
 
 
 def main(descriptor: int) -> int:
     """Serve until the daemon exits, and a little longer."""
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
         signal.signal(number, signal.SIG_IGN)
-    daemon_fd = os.pidfd_open(os.getppid())
+    daemon_fd = syscalls.pidfd_open(os.getppid())
     # Helpers are normally killed when the daemon dies. This one must survive to tell the other nodes.
     ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, 0, 0, 0, 0)
     received = receive(descriptor, 4)

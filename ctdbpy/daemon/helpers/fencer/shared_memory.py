@@ -11,6 +11,7 @@ import mmap
 import os
 from typing import Final
 
+from ctdbpy import syscalls
 from ctdbpy.host.atomics import load_acquire, store_release
 
 #: The buffer size for each direction. A request has about 100 bytes.
@@ -65,7 +66,7 @@ class Mailbox:
 
 def make_memory() -> tuple[int, mmap.mmap]:
     """Memory for both directions, and its file descriptor for the other process."""
-    fd = os.memfd_create("ctdbpy-mailbox", os.MFD_CLOEXEC)
+    fd = syscalls.memfd_create("ctdbpy-mailbox")
     os.ftruncate(fd, MEMORY_BYTES)
     memory = mmap.mmap(fd, MEMORY_BYTES)
     # Touch all pages, so that the kernel allocates them now.

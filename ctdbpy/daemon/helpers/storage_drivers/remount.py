@@ -21,6 +21,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final, TypedDict
 
+from ctdbpy import syscalls
 from ctdbpy.config.schema import mounts
 from ctdbpy.errors import HostError
 from ctdbpy.host.files.atomic import replace_file
@@ -190,7 +191,7 @@ def _run(argv: Sequence[str], timeout_s: float = _COMMAND_TIMEOUT_S) -> str:
     """Run a command in a session of its own, so that a FUSE process outlives us. Raises HostError."""
     command = " ".join(argv)
     # A file instead of a pipe: a FUSE process may keep it open.
-    with open(os.memfd_create("output"), "rb") as output:
+    with open(syscalls.memfd_create("output"), "rb") as output:
         try:
             process = subprocess.Popen(
                 argv, stdin=subprocess.DEVNULL, stdout=output, stderr=output, start_new_session=True

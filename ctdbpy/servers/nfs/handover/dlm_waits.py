@@ -7,13 +7,13 @@ the requests.
 
 from __future__ import annotations
 
-import os
 import re
 import select
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from ctdbpy import syscalls
 from ctdbpy.config.schema.storage import DLM, mounts_of
 
 #: No request to a DLM or a disk that works takes this long.
@@ -24,7 +24,7 @@ def is_stalled(pid: int) -> bool:
     """Whether a thread of the server is stuck in the kernel. Raises OSError."""
     if not (waits := _waiting_threads(pid) if mounts_of(DLM) else set()):
         return False
-    with open(os.pidfd_open(pid), "rb") as end:
+    with open(syscalls.pidfd_open(pid), "rb") as end:
         poller = select.poll()
         poller.register(end, select.POLLIN)
         has_ended = poller.poll(_STALL_MS)

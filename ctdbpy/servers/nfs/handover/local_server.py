@@ -15,6 +15,7 @@ from contextlib import closing, suppress
 from dataclasses import replace
 from typing import Final
 
+from ctdbpy import syscalls
 from ctdbpy.config.schema.storage import CEPHFS, driver_of
 from ctdbpy.errors import CtdbpyError
 from ctdbpy.host.ip import connections
@@ -126,7 +127,7 @@ class LocalServer:
             if incarnation := self.server.incarnation():
                 with self._lock:
                     if isinstance(self.server, Ganesha):
-                        self._pidfd = os.pidfd_open(int(incarnation.split()[0]))
+                        self._pidfd = syscalls.pidfd_open(int(incarnation.split()[0]))
                     self._incarnation, self._starting, self._counts_before = incarnation, "", None
                     self.refresh(is_new=True)
 

@@ -17,6 +17,7 @@ from typing import TypeVar
 
 import pytest
 
+from ctdbpy import syscalls
 from ctdbpy.errors import HostError
 from ctdbpy.host.process.children import Child, ChildExit, Children
 
@@ -53,7 +54,7 @@ def has_ended(pid: int) -> bool:
 def wait_until_ended(pid: int) -> None:
     """Wait for the kernel's notice. A process that is already gone gives none."""
     try:
-        pidfd = os.pidfd_open(pid)
+        pidfd = syscalls.pidfd_open(pid)
     except ProcessLookupError:
         return
     with os.fdopen(pidfd, "rb"):

@@ -15,6 +15,7 @@ from pathlib import Path
 
 import pytest
 
+from ctdbpy import syscalls
 from ctdbpy.daemon.helpers.fencer.ipc import (
     DiskHello,
     DiskIoResult,
@@ -42,7 +43,7 @@ def disk(tmp_path: Path) -> Path:
 def begin(disk: Path) -> Iterator[Begin]:
     """Starts the process of a node."""
     running: list[Process] = []
-    lease_fd = os.memfd_create("lease")
+    lease_fd = syscalls.memfd_create("lease")
     os.ftruncate(lease_fd, mmap.PAGESIZE)
 
     def start(pnn: int, path: Path = disk) -> Process:
@@ -104,10 +105,11 @@ def test_a_disk_that_the_next_start_would_not_find_is_reported_and_still_used(
 
 _DAEMON = """
 import os, sys
+from ctdbpy import syscalls
 from ctdbpy.daemon.helpers.fencer.ipc import DiskHello, DiskIoResult, DiskNodeState
 from tests.unit.daemon.helpers.fencer.conftest import Process
 
-disk, lease = sys.argv[1], os.memfd_create("lease")
+disk, lease = sys.argv[1], syscalls.memfd_create("lease")
 os.ftruncate(lease, 1 << 16)
 hello = DiskHello(disk, 1, f"{disk}.1.pid", f"{disk}.1.lock")
 process = Process(hello, "ctdbpy.daemon.helpers.fencer.disk", [lease])
@@ -123,12 +125,12 @@ def orphan(disk: Path) -> Iterator[int]:
     """A pidfd of the process of node 1, whose daemon has been killed."""
     argv, root = [sys.executable, "-c", _DAEMON, str(disk)], Path(__file__).parents[5]
     with subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE, cwd=root) as daemon:
-        pidfd = os.pidfd_open(int(daemon.stdout.readline()))
+        pidfd = syscalls.pidfd_open(int(daemon.stdout.readline()))
         daemon.kill()
     wait_until(lambda: block(disk, 1).flags == SlotFlag.GONE, "the block says that the daemon has ended")
     yield pidfd
     if not has_exited(pidfd):
-        signal.pidfd_send_signal(pidfd, signal.SIGKILL)
+        syscalls.pidfd_send_signal(pidfd, signal.SIGKILL)
     os.close(pidfd)
 
 
@@ -139,7 +141,7 @@ def has_exited(pidfd: int) -> bool:
 def test_the_process_of_a_new_daemon_ends_its_predecessor_before_it_writes(
     begin: Begin, disk: Path, orphan: int
 ) -> None:
-    signal.pidfd_send_signal(orphan, signal.SIGSTOP)
+    syscalls.pidfd_send_signal(orphan, signal.SIGSTOP)
     assert begin(1).next(DiskIoResult).error == ""
     assert has_exited(orphan)
     assert not block(disk, 1).flags

@@ -17,6 +17,7 @@ from pathlib import Path
 import pytest
 
 import ctdbpy
+from ctdbpy import syscalls
 from ctdbpy.net.heartbeats import guard_ipc
 from ctdbpy.net.heartbeats.guard_ipc import GuardHello, LogLine, TunneledHeartbeat
 from ctdbpy.net.heartbeats.notices import decode
@@ -50,7 +51,7 @@ class Stand:
         self.peer = Heartbeats(1, 99)
         self.peer.set_peers((0, 1))
         self.peer.update(0, NOBODY, (0,), False, 5)
-        self.memory_fd = os.memfd_create("page")
+        self.memory_fd = syscalls.memfd_create("page")
         os.ftruncate(self.memory_fd, mmap.PAGESIZE)
         self.page = mmap.mmap(self.memory_fd, mmap.PAGESIZE)
         self.control, theirs = socket.socketpair()
