@@ -59,6 +59,7 @@ def mask(text: str, url: str) -> str:
 
 def _deliver(url: str, message: Message | None) -> str:
     """Returns why it has failed, or ""."""
+    import concurrent.futures.thread  # noqa: F401 (Apprise 1.2 loads it late, when only root may be able to)
     import logging
 
     import apprise

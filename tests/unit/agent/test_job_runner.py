@@ -22,7 +22,6 @@ from ctdbpy.runtime.service_control import identify
 from ctdbpy.waiting import readable
 
 # pytest has threads, but the jobs take none of their locks.
-pytestmark = pytest.mark.filterwarnings("ignore:.*fork.*:DeprecationWarning")
 
 JOB = Job("test", lambda: report_option, timeout_s=60, retry_s=600)
 
