@@ -55,9 +55,9 @@ def steps_for(
 def new_hosts(file_system: str, samba: str = "4.22", *, domain: bool = True) -> Iterator[booted.BootedLab]:
     """What the first page asks for. The nodes know nothing of each other's keys, of Ceph or of the domain."""
     packages = manual.packages([step for name in FILE_SYSTEMS for step in steps_for(name)])
-    image = booted.image(
-        samba, packages=["apprise", "curl", "gpg", "rsync", "nfs-ganesha-vfs", *CephFs.packages, *packages]
-    )
+    # apt installs the first three with ours, which recommends them.
+    tools = ["apprise", "gpg", "python3-impacket", "curl", "rsync", "libiscsi-bin", "libnfs-utils"]
+    image = booted.image(samba, packages=[*tools, "nfs-ganesha-vfs", *CephFs.packages, *packages])
     with booted.BootedLab(image, domain=domain, ssh=False, shared=False, ceph=file_system == "CephFS") as lab:
         for host in (*lab.nodes, lab.client):
             # Otherwise apt would try to fetch updates. Without its lists it knows no release, either.
