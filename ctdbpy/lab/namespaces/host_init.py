@@ -282,17 +282,17 @@ class Console:
 
 
 def _spawn(argv: list[str], env: dict[str, str], descriptors: list[int]) -> int:
-    for descriptor in descriptors:
-        # Received descriptors are inheritable. A daemon would keep the files of its starter open.
-        os.set_inheritable(descriptor, False)
-    moves = [(os.POSIX_SPAWN_DUP2, source, target) for target, source in enumerate(descriptors)]
-    # Python ignores SIGPIPE, but programs on the host expect it as a shell would leave it.
-    restored = [signal.SIGPIPE, signal.SIGXFSZ]
     # Look for the program in the host's PATH, not in that of the program that built the lab.
     program = shutil.which(argv[0], path=env["PATH"])
     if program is None:
         raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), argv[0])
-    return os.posix_spawn(program, argv, env, file_actions=moves, setsid=True, setsigdef=restored)
+    stdin, stdout, stderr = descriptors
+    process = subprocess.Popen(
+        argv, executable=program, env=env, stdin=stdin, stdout=stdout, stderr=stderr, start_new_session=True
+    )
+    # The console reaps all children, so Popen must neither wait for this one nor warn that it still runs.
+    process.returncode = 0
+    return process.pid
 
 
 def _reply(caller: socket.socket, answer: dict[str, object]) -> None:
