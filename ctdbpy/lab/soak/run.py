@@ -365,7 +365,8 @@ class Soak:
             if verdict is None:
                 yield f"{host} gives no verdict"
             elif verdict.level > worst:
-                lines = verdict.text.splitlines()
+                # The lines that are OK are notes, such as one about forwarded clients.
+                lines = (line for line in verdict.text.splitlines() if not line.startswith("OK: "))
                 yield from (f"{host} says: {line}" for line in lines if not _EXPIRING.match(line))
 
     def _read_back(self) -> Iterator[str]:
