@@ -145,23 +145,33 @@ def _remap_file(file: HostFile, node: NodeEntry, remapping: Remapping, paths: Pa
         return file
     if file.path == str(paths.own_node):
         return replace(file, content=f"{node.number}\n".encode())
-    content = remapping.words.change(file.content)
+    content = file.content
+    if remapping.gone:
+        # Before the replacements: a node that stays may get the address of one that goes.
+        content = _change_nodes(file.path, content, node, remapping, paths)
+    content = remapping.words.change(content)
     if remapping.only_address and file.path == node.nodes:
         cluster_file = read_cluster(decode_text(content, file.path), file.path)
         content = own_address.with_address(cluster_file, remapping.only_address).text.encode()
-    if remapping.gone or remapping.added:
-        if file.path == node.nodes:
-            text = decode_text(content, file.path)
-            remap = _remap_cluster_file if file.path.endswith(_CLUSTER_FILE) else _remap_nodes_file
-            content = remap(text, file.path, remapping).encode()
-        elif file.path == str(paths.home_nodes):
-            lines = content.decode(errors="surrogateescape").splitlines(keepends=True)
-            gone = {str(number) for number in remapping.gone}
-            kept = [line for line in lines if line.startswith("#") or not gone & set(line.split()[1:])]
-            content = "".join(kept).encode(errors="surrogateescape")
+    if remapping.added:
+        # After them: a new node may get an address that is replaced.
+        content = _change_nodes(file.path, content, node, remapping, paths)
     if file.path == node.nodes and file.path.endswith(_CLUSTER_FILE) and content != file.content:
         content = _drop_second_addresses(file, content)
     return replace(file, content=content)
+
+
+def _change_nodes(path: str, content: bytes, node: NodeEntry, remapping: Remapping, paths: Paths) -> bytes:
+    """A file without the removed nodes, and with the new ones."""
+    if path == node.nodes:
+        remap = _remap_cluster_file if path.endswith(_CLUSTER_FILE) else _remap_nodes_file
+        return remap(decode_text(content, path), path, remapping).encode()
+    if path == str(paths.home_nodes):
+        lines = content.decode(errors="surrogateescape").splitlines(keepends=True)
+        gone = {str(number) for number in remapping.gone}
+        kept = [line for line in lines if line.startswith("#") or not gone & set(line.split()[1:])]
+        return "".join(kept).encode(errors="surrogateescape")
+    return content
 
 
 def _drop_second_addresses(original: HostFile, content: bytes) -> bytes:

@@ -177,3 +177,15 @@ def test_the_loopback_address_of_a_single_server_is_replaced_only_as_that_of_the
     found = texts([NodePart(NodeEntry(0, "127.0.0.1", "", "/var", cluster), files)], "10.0.0.5 10.0.0.6")[0]
     assert [each.address for each in read_cluster(found[cluster], "it").nodes] == ["10.0.0.5", "10.0.0.6"]
     assert found[samba] == "hosts allow = 127.0.0.1\n"
+
+
+@pytest.mark.parametrize(
+    "addresses", ["10.0.0.3", "10.0.0.2 10.0.0.3", "10.0.0.4 10.0.0.3 10.0.0.2 10.0.0.1"]
+)
+def test_a_node_may_get_the_address_that_another_one_had(addresses):
+    path = "/etc/ctdbpy/cluster.yaml"
+    nodes = read_cluster(texts(parts(path, CLUSTER), addresses)[0][path], path).nodes
+    assert [node.address for node in nodes if not node.deleted] == addresses.split()
+    path = "/etc/ctdb/nodes"
+    nodes = parse_nodes(texts(parts(path, NODES), addresses)[0][path], path)
+    assert [node.address for node in nodes if not node.deleted] == addresses.split()
