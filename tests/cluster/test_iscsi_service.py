@@ -149,6 +149,22 @@ def test_moving_one_address_does_not_disturb_another(bed: Bed, disks: Disks) -> 
     assert bystander.again == []
 
 
+@pytest.mark.release
+def test_an_address_that_is_removed_and_put_back_costs_no_session(bed: Bed, disks: Disks) -> None:
+    address = bed.addresses[0]
+    host = disks.add(address)
+    writer, tgtds = disks.writer(address), disks.tgtds(host)
+    # The pause makes sure that the supervisor sees the address missing.
+    daemon = bed.cluster.pid(host)
+    remove = f"ip address del {address}/24 dev pub0"
+    bed.lab.shell(host, f"kill -STOP {daemon}; {remove}; sleep 0.3; kill -CONT {daemon}")
+    bed.lab.wait_for(host, f"ip address show pub0 | grep -F {address}/")
+    writer.hear_writes(50)
+    writer.stop()
+    assert writer.ask("verify") == "done"
+    assert (disks.tgtds(host), writer.again) == (tgtds, [])
+
+
 @pytest.mark.long
 def test_a_node_with_an_initiator_is_drained(bed: Bed, disks: Disks) -> None:
     address = bed.addresses[0]

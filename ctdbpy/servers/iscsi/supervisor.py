@@ -65,6 +65,9 @@ _log = logging.getLogger("ctdbpy.servers.iscsi.supervisor")  # `__name__` may be
 CONNECTIONS_INTERVAL_S: Final = 1.0
 CONNECTIONS_INTERVAL_S_MIN: Final = 0.05
 FAST_POLL_PERIOD_S: Final = 5.0
+#: An address that goes without the event `releaseip` keeps its tgtd for this long. If another program has
+#: removed it, the daemon puts it back within a second. The tgtd's locks keep other nodes from its LUNs.
+MISSING_ADDRESS_S: Final = 2.0
 #: Timeout for connecting to the daemon. Nothing is served until then.
 DAEMON_TIMEOUT_S: Final = 10.0
 #: If the daemon leaves more than this unread, it hangs. Nothing more is sent to it; connections that it has
@@ -87,6 +90,8 @@ class Supervisor:
         self._portal_tasks: dict[str, asyncio.Task[None]] = {}
         self._local_addresses: frozenset[str] = frozenset()
         self._released: set[str] = set()
+        #: By address that has gone without a release: the timer that ends its tgtd.
+        self._missing: dict[str, asyncio.TimerHandle] = {}
         self._daemon_gone = asyncio.Event()
         self._load_lock = asyncio.Lock()
         self._phase_changed = asyncio.Event()
@@ -144,13 +149,28 @@ class Supervisor:
         """Read which addresses are on this node, and have their portals serve them."""
         assigned = netlink.addresses(self._route)
         found = (format_address(each.address) for each in assigned if each.metric != netlink.KEPT_METRIC)
-        self._local_addresses = frozenset((*found, *WILDCARDS))
-        self._released &= self._local_addresses
+        present = frozenset((*found, *WILDCARDS))
+        for address in self._local_addresses - present - self._released:
+            loop = asyncio.get_running_loop()
+            self._missing[address] = loop.call_later(MISSING_ADDRESS_S, self._give_up, address)
+        for address in self._missing.keys() & present:
+            self._missing.pop(address).cancel()
+        self._local_addresses = present
+        self._released &= present
         for address, portal in self._portals.items():
-            portal.set_enabled(address in self._local_addresses and address not in self._released)
+            if address not in self._missing:
+                portal.set_enabled(address in present and address not in self._released)
+
+    def _give_up(self, address: str) -> None:
+        """Wait no longer for an address to come back."""
+        if timer := self._missing.pop(address, None):
+            timer.cancel()
+        self._reconcile()
 
     async def _stop_all(self) -> None:
         asyncio.get_running_loop().remove_reader(self._events)
+        for timer in self._missing.values():
+            timer.cancel()
         for portal in self._portals.values():
             portal.set_enabled(False)
         await self._children.terminate_all(grace_s=0.0)
@@ -178,7 +198,7 @@ class Supervisor:
                 if address in self._portals:
                     if address in self._local_addresses:
                         self._released.add(address)
-                    self._reconcile()
+                    self._give_up(address)
                     await self._portals[address].wait_stopped()
             case "restart":
                 # Its next tgtd starts when this one has exited, and takes the locks again.
