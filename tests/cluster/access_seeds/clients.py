@@ -89,6 +89,11 @@ class SmbClient:
 
     def close(self) -> None:
         if self._session:
+            # smbd would close them a moment later, and until then another client's deletion would wait.
+            for (share, _path), handle in self._writing.items():
+                self._session.tree = self._trees[share]
+                with suppress(smb.SmbError, OSError):
+                    self._session.call(smb.close(handle))
             self._session.close()
             self._session = None
 

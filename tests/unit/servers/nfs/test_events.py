@@ -192,7 +192,9 @@ def test_the_faults_of_the_fsal_gluster_are_named(nfs, release, versions, fault)
     nfs.program("ganesha.nfsd", f"echo NFS-Ganesha Release = V{release}")
     nfs.configure(f"EXPORT {{ Access_Type = RW; Protocols = {versions}; FSAL {{ Name = gluster; }} }}")
     said = nfs.event("check").said
-    assert fault in said if fault else "GLUSTER" not in said
+    # On a machine without this FSAL, the check also says that.
+    known = ("can get the same lock", "that GlusterFS denies")
+    assert [each for each in known if each in said] == ([fault] if fault else []), said
 
 
 @pytest.mark.parametrize(
