@@ -90,9 +90,10 @@ class EventLog:
         """The position after the last event that is known now."""
         return format_position(self._seen)
 
-    def newest(self, count: int) -> list[Reason]:
-        """The events that have arrived last, in the daemons' own words."""
-        return [each.event for each in self._node_events()[-count:]]
+    def newest(self, count: int) -> list[Reason | Record]:
+        """This many of the events that have arrived last, in the daemons' own words, and as many changes."""
+        changes = [each for each in self._events if isinstance(each, Record)]
+        return [*(each.event for each in self._node_events()[-count:]), *changes[-count:]]
 
     def _node_events(self) -> list[NodeEvent]:
         return [each for each in self._events if isinstance(each, NodeEvent)]

@@ -24,6 +24,7 @@ from ctdbpy.errors import ClientError, ProtocolError, ServiceError
 from ctdbpy.maintenance.subject import DRAIN_FILE, FINISH_DRAIN
 from ctdbpy.nas.audit import trail
 from ctdbpy.nas.audit.comparison import compare_entries
+from ctdbpy.nas.audit.model import maintenance_key
 from ctdbpy.runtime import configured, jobs
 from ctdbpy.runtime.event import Event
 from ctdbpy.runtime.node import Node
@@ -180,4 +181,4 @@ def _as_entries(pnn: int, stored: bytes) -> dict[str, object]:
             deadline = datetime.fromtimestamp(record.terms.deadline_us / 1e6, UTC)
             fields["clients_until"] = deadline.isoformat(timespec="seconds")
         fields["gives_up"] = record.terms.gives_up
-    return {f"maintenance/node {pnn}": fields}
+    return {maintenance_key(pnn): fields}

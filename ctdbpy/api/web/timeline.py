@@ -14,6 +14,9 @@ from dataclasses import dataclass, field, replace
 from typing import Final
 
 from ctdbpy.admin.commands.answers import Answer, format_timestamp
+from ctdbpy.api.web.incidents import STARTING, Incident, Span, find_incidents
+from ctdbpy.client.maintenance import OUT_OF_SERVICE
+from ctdbpy.client.names import node_names
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Code
@@ -21,6 +24,7 @@ from ctdbpy.diagnosis.checks.findings import Level
 from ctdbpy.diagnosis.health.reasons import condition_of
 from ctdbpy.diagnosis.health.snapshot import collect
 from ctdbpy.diagnosis.health.verdict import DATA_WAITS, HealthVerdict, Snapshot, evaluate
+from ctdbpy.nas.audit.model import REMOVED, Record, maintenance_key
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.extensions import FLAGS, HEALTH, SUSPENDED, TROUBLE, Reason
 from ctdbpy.wire.maintenance import Maintenance
@@ -31,6 +35,7 @@ _BURST_MAX_US: Final = 5_000_000
 
 _COMPARED_MAX: Final = 100
 _TAKEN_OUT: Final = NodeFlag.STOPPED | NodeFlag.PERMANENTLY_DISABLED
+_OF_CLUSTERS: Final = ("leader", "recovery")
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,47 +55,82 @@ class Period(Answer):
 
 @dataclass(frozen=True, slots=True)
 class Timeline(Answer):
-    """Periods, the oldest first."""
+    """Periods, the oldest first, and incidents, the newest first."""
 
     periods: tuple[Period, ...]
+    incidents: tuple[Incident, ...] = ()
 
 
-def read(cluster: Cluster, *, events: Sequence[Reason]) -> Timeline:
-    """The timeline up to now."""
-    return replay(events, collect(cluster.connection), time.time_ns() // 1000)
+def read(cluster: Cluster, *, events: Sequence[Reason | Record]) -> Timeline:
+    """The timeline up to now. events: Those of the nodes, and the records of the audit trail."""
+    connection = cluster.connection
+    return replay(events, collect(connection), time.time_ns() // 1000, node_names(connection))
 
 
-def replay(events: Sequence[Reason], present: Snapshot, now_us: int) -> Timeline:
+def replay(
+    events: Sequence[Reason | Record], present: Snapshot, now_us: int, names: Mapping[int, str] | None = None
+) -> Timeline:
     """Judge the past by the events. The last period always has the verdict on `present`."""
+    verdicts = _judge(events, present, now_us)
+    periods: list[Period] = []
+    spans: list[Span] = []
+    starting = _count_starting(list(verdicts.values())[:-1])
+    for index, (wall_us, each) in enumerate(verdicts.items()):
+        causes = (found.cause.value for found in each.findings if found.condition.code not in codes.NOTES)
+        period = Period(
+            format_timestamp(wall_us),
+            STARTING if index < starting else each.level.name,
+            next(causes, ""),
+            each.headline,
+            each.services,
+            each.is_cut_off,
+        )
+        if periods and replace(period, at=periods[-1].at) == periods[-1]:
+            continue
+        periods.append(period)
+        if spans:
+            spans[-1] = replace(spans[-1], end_us=wall_us)
+        level = STARTING if _has_only_starts(each) else period.level
+        spans.append(Span(wall_us, now_us, level, period.cause, period.text, period.is_cut_off))
+    if len(present.nodes) == 1:
+        # A single server elects itself and recovers at each start, which tells its administrator nothing.
+        events = [each for each in events if isinstance(each, Record) or each.kind not in _OF_CLUSTERS]
+    return Timeline(tuple(periods), find_incidents(events, spans, names or {}))
+
+
+def _judge(events: Sequence[Reason | Record], present: Snapshot, now_us: int) -> dict[int, HealthVerdict]:
+    """The verdicts, by the times at which they began."""
+    of_nodes = [each for each in events if isinstance(each, Reason)]
+    changes: list[Reason | _Plan] = [*_plans(events, present), *_state_changes(of_nodes, present)]
+    bursts = list(_bursts(sorted(changes, key=lambda each: each.wall_us)))
     history = _History(present)
     verdicts: dict[int, HealthVerdict] = {}
-    bursts = list(_bursts(_state_changes(events, present)))
     for burst in bursts:
         for event in burst:
             history.apply(event)
         if (verdict := history.verdict()) is not None:
             verdicts[burst[0].wall_us] = verdict
     # Some problems, such as a damaged database, have no event of their own.
-    last_us = max((each.wall_us for each in events), default=now_us)
+    last_us = max((each.wall_us for each in (*of_nodes, *changes)), default=now_us)
     is_same_burst = bool(bursts) and last_us - bursts[-1][-1].wall_us < _BURST_MAX_US
     verdicts[bursts[-1][0].wall_us if is_same_burst else last_us] = evaluate(present)
-    periods: list[Period] = []
-    starting = _count_starting(list(verdicts.values())[:-1])
-    for index, (wall_us, each) in enumerate(verdicts.items()):
-        period = Period(
-            format_timestamp(wall_us),
-            "STARTING" if index < starting else each.level.name,
-            next(
-                (found.cause.value for found in each.findings if found.condition.code not in codes.NOTES),
-                "",
-            ),
-            each.headline,
-            each.services,
-            each.is_cut_off,
-        )
-        if not periods or replace(period, at=periods[-1].at) != periods[-1]:
-            periods.append(period)
-    return Timeline(tuple(periods))
+    return verdicts
+
+
+def _has_only_starts(verdict: HealthVerdict) -> bool:
+    """Whether a verdict warns only because nodes have just started, and are being taken in."""
+    starting = {
+        each.node
+        for each in verdict.findings
+        if each.node is not None and each.condition.involves(codes.NODE_STARTING, codes.SERVICES_ENABLED)
+    }
+    if verdict.level is not Level.WARNING or not starting:
+        return False
+    return all(
+        each.node in starting or each.condition.code in (codes.RECOVERY_RUNNING, codes.ADDRESS_MOVING)
+        for each in verdict.findings
+        if each.level
+    )
 
 
 def _count_starting(verdicts: Sequence[HealthVerdict]) -> int:
@@ -102,6 +142,26 @@ def _count_starting(verdicts: Sequence[HealthVerdict]) -> int:
             return index
         has_served |= each.level is not Level.ERROR and set(each.services.values()) != {Level.ERROR.name}
     return len(verdicts)
+
+
+@dataclass(frozen=True, slots=True)
+class _Plan:
+    """The maintenance of a node begins, or ends if there is no `record`."""
+
+    wall_us: int
+    pnn: int
+    record: Maintenance | None
+
+
+def _plans(events: Sequence[Reason | Record], present: Snapshot) -> Iterator[_Plan]:
+    """A node's record of maintenance ends with it. The audit trail still knows when it had one."""
+    pnns = {maintenance_key(each.pnn): each.pnn for each in present.nodes}
+    for each in events:
+        if isinstance(each, Record) and each.change.key in pnns:
+            record = None if each.change.action == REMOVED else Maintenance("", each.user, each.wall_us)
+            yield _Plan(each.wall_us, pnns[each.change.key], record)
+    for pnn, record in present.maintenance.items():
+        yield _Plan(record.wall_us, pnn, record)
 
 
 def _state_changes(events: Sequence[Reason], present: Snapshot) -> list[Reason]:
@@ -142,8 +202,8 @@ def _identity(event: Reason) -> Hashable:
     return event.pnn, warning.code, tuple(value[:_COMPARED_MAX] for _name, value in warning.facts)
 
 
-def _bursts(events: Sequence[Reason]) -> Iterator[list[Reason]]:
-    burst: list[Reason] = []
+def _bursts(events: Sequence[Reason | _Plan]) -> Iterator[list[Reason | _Plan]]:
+    burst: list[Reason | _Plan] = []
     for event in events:
         if burst and event.wall_us >= min(burst[-1].wall_us + _PAUSE_US, burst[0].wall_us + _BURST_MAX_US):
             yield burst
@@ -175,8 +235,12 @@ class _History:
         self._present = present
         self._pnns = [each.pnn for each in present.nodes]
         self._nodes: defaultdict[int, _Node] = defaultdict(_Node)
+        self._planned: dict[int, Maintenance | None] = {}
 
-    def apply(self, event: Reason) -> None:
+    def apply(self, event: Reason | _Plan) -> None:
+        if isinstance(event, _Plan):
+            self._planned[event.pnn] = event.record
+            return
         if _code(event) == codes.NODE_STARTING:
             never = codes.NEVER_REACHED()
             lost = {pnn: replace(event, pnn=pnn, condition=never) for pnn in self._pnns if pnn != event.pnn}
@@ -193,6 +257,9 @@ class _History:
             # It stays unhealthy, for a new reason.
             node.flag_reasons[NodeFlag.UNHEALTHY] = replace(event, kind=FLAGS, flags=NodeFlag.UNHEALTHY)
         elif event.kind == FLAGS:
+            if not event.flags:
+                # The node serves again. The audit trail may lack the end of its maintenance.
+                self._planned.pop(event.pnn, None)
             node.flag_reasons = {
                 flag: node.flag_reasons.get(flag) or replace(event, flags=flag)
                 for flag in NodeFlag(event.flags)
@@ -237,21 +304,21 @@ class _History:
             else each.code in (codes.RECOVERIES_FAIL, *DATA_WAITS)
             for each in warnings
         )
+        nodes = tuple(
+            replace(each, flags=NodeFlag.DISCONNECTED if each.pnn in lost else reached[each.pnn].flags)
+            for each in self._present.nodes
+        )
         return Snapshot(
             pnn=pnn,
-            nodes=tuple(
-                replace(each, flags=NodeFlag.DISCONNECTED if each.pnn in lost else reached[each.pnn].flags)
-                for each in self._present.nodes
-            ),
+            nodes=nodes,
             reasons=tuple(reasons),
             leader=min(active, default=None),
             is_recovering=is_blocked,
             addresses=dict.fromkeys(self._present.addresses, holder),
             interfaces={address: dict.fromkeys(reached, ()) for address in self._present.addresses},
-            # The record of a drain ends with it, so any node that was taken out by command counts as planned.
             maintenance={
-                each: Maintenance("", "an administrator", 0)
-                for each in self._pnns
-                if self._nodes[each].flags & _TAKEN_OUT
+                each.pnn: record
+                for each in nodes
+                if each.flags & OUT_OF_SERVICE and (record := self._planned.get(each.pnn))
             },
         )

@@ -96,6 +96,11 @@ class Record:
         return f"'{self.user}' with {self.front_end}"
 
 
+def maintenance_key(pnn: int) -> str:
+    """The key of the changes that begin and end a node's maintenance."""
+    return f"maintenance/node {pnn}"
+
+
 def bounded(record: Record) -> Record:
     """Cut long texts, and omit the last differences, so that a record has at most RECORD_BYTES_MAX."""
     whole = record.change

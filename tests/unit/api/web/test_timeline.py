@@ -9,6 +9,7 @@ from ctdbpy.api.web.timeline import replay
 from ctdbpy.conditions import codes
 from ctdbpy.core.model.node_history import new_reason
 from ctdbpy.diagnosis.health.verdict import Snapshot
+from ctdbpy.nas.audit.model import ADDED, REMOVED, Change, Record, maintenance_key
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.structures import NodeEntry, SockAddr
 
@@ -31,14 +32,23 @@ def all_links(second, pnn, *, is_up):
     return [link(second, *pair, is_up=is_up) for pair in ends]
 
 
-def story(*events, asked=0, healthy=(0, 1, 2), **facts):
-    """The verdict on the service and on each node, for each period."""
+def maintenance(second, pnn, action):
+    return Record(second, second * 10**6, 0, "anna", "ctdbctl", Change(maintenance_key(pnn), action))
+
+
+def timeline(*events, asked=0, healthy=(0, 1, 2), **facts):
     nodes = tuple(NodeEntry(pnn, 0, SockAddr(f"192.0.2.{pnn + 1}")) for pnn in range(3))
     present = Snapshot(asked, nodes, leader=0, addresses={"192.0.2.9": 0}, **facts)
     # The last event keeps the present from hiding a mistake in the replay.
     events = [*(own(1, pnn, "flags", "healthy") for pnn in healthy), *events, own(900, 0, "recovery", "")]
-    periods = replay(events, present, 10**9).periods
-    assert facts or "00:15:00" not in periods[-1].at
+    found = replay(events, present, 10**9)
+    assert facts or "00:15:00" not in found.periods[-1].at
+    return found
+
+
+def story(*events, **options):
+    """The verdict on the service and on each node, for each period."""
+    periods = timeline(*events, **options).periods
     return [f"{each.level}: {' '.join(each.services.values())}" for each in periods]
 
 
@@ -63,6 +73,7 @@ def test_the_last_view_of_a_dead_node_does_not_hide_an_outage():
 
 def test_maintenance_is_no_problem_until_no_node_is_left():
     out = [own(10 + 10 * pnn, pnn, "flags", "disabled", NodeFlag.PERMANENTLY_DISABLED) for pnn in range(3)]
+    out += [maintenance(9 + 10 * pnn, pnn, ADDED) for pnn in range(3)]
     periods = story(*out, *(own(50, pnn, "flags", "enabled") for pnn in range(3)))
     assert periods[1] == "OK: MAINTENANCE OK OK" and periods[3].startswith("ERROR")
 
@@ -99,3 +110,52 @@ def test_a_node_that_still_starts_hides_no_outage():
     assert "ERROR" in levels_of_a_start(
         own(125, 0, "trouble", full), own(130, 0, "trouble", codes.ENDED(because=full))
     )
+
+
+def titles(*events):
+    """The incidents after the first and before the last event of `timeline`, the oldest first."""
+    return [(each.label, each.is_problem, each.text) for each in timeline(*events).incidents[-2:0:-1]]
+
+
+def reboot(off, on, healthy):
+    return [
+        *(link(off, pnn, 2, is_up=False) for pnn in (0, 1)),
+        own(on, 2, "flags", codes.NODE_STARTING(), NodeFlag.UNHEALTHY),
+        own(on, 2, "suspended", ALONE),
+        *all_links(on + 1, 2, is_up=True),
+        own(on + 3, 2, "suspended", codes.RESUMED()),
+        own(healthy, 2, "flags", "healthy"),
+    ]
+
+
+@pytest.mark.parametrize("on", [13, 100])
+def test_the_last_problem_is_the_power_loss_and_not_the_start_after_it(on):
+    (problem,) = (each for each in timeline(*reboot(10, on, 200)).incidents if each.is_problem)
+    assert problem.text.startswith("node 2 cannot be reached")
+    assert (problem.label, problem.is_over, problem.seconds) == ("Warning", True, on + 1 - 10)
+
+
+def test_a_planned_reboot_is_no_problem():
+    drain = [maintenance(10, 2, ADDED), own(11, 2, "flags", "stopped", NodeFlag.STOPPED)]
+    found = titles(*drain, *reboot(30, 100, 200), maintenance(201, 2, REMOVED))
+    assert not any(is_problem for _label, is_problem, _text in found)
+    assert ("Maintenance", False, "2 nodes serve, and 1 public address; node 2 in maintenance") in found
+
+
+def test_a_start_that_fails_is_a_problem():
+    failed = own(150, 2, "health", "cannot start up", NodeFlag.UNHEALTHY)
+    assert titles(*reboot(10, 100, 200), failed)[1] == (
+        "Warning",
+        True,
+        "node 2 is unhealthy: cannot start up",
+    )
+
+
+def test_a_node_that_was_disabled_without_a_drain_stays_a_warning():
+    def disabled(second):
+        flag = NodeFlag.PERMANENTLY_DISABLED
+        return own(second, 2, "flags", "asked for", flag), own(second + 20, 2, "flags", "enabled")
+
+    # The end of the earlier drain is missing in the audit trail.
+    found = titles(maintenance(10, 2, ADDED), *disabled(10), *disabled(100))
+    assert [each[0] for each in found] == ["Maintenance", "Back to normal", "Warning", "Back to normal"]
