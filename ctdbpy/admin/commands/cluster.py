@@ -14,10 +14,12 @@ from ctdbpy.client.connection import Connection
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.client.quorum import ArbiterView, QuorumState, arbiter_views, profiles_of, quorum_of
 from ctdbpy.client.targets import require_active, resolve_node
+from ctdbpy.conditions import codes
 from ctdbpy.diagnosis.checks import findings
 from ctdbpy.diagnosis.checks.peers import differing_values
 from ctdbpy.diagnosis.health import snapshot, verdict
 from ctdbpy.diagnosis.health.link_security import link_states, security_notes
+from ctdbpy.diagnosis.health.services import services_of
 from ctdbpy.wire.arbiter import ArbiterStatus
 from ctdbpy.wire.constants import INVALID_GENERATION, RecoveryMode, RunState
 from ctdbpy.wire.controls import Control
@@ -45,6 +47,7 @@ class Finding(Answer):
         reason: The words of its direct cause, or its own words without the nodes that report it.
         risk: For a standing risk, `possible` or `proven`. A possible or muted one has the level `OK`.
         muted: The reason with which it was muted.
+        services: Which of `smb`, `nfs` and `iscsi` it can affect.
     """
 
     level: str
@@ -63,6 +66,7 @@ class Finding(Answer):
     reason: str | None = None
     risk: str | None = None
     muted: str | None = None
+    services: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -207,6 +211,8 @@ def verdict_of(found: verdict.HealthVerdict) -> Verdict:
 def _to_answer(found: findings.Finding) -> Finding:
     condition = found.condition
     code, *because = (each.code.name for each in condition.chain())
+    # The subject of a LUN's cause is a directory, which may have other LUNs.
+    subject = condition.fact("file") if condition.code == codes.LUN_NOT_SERVED else condition.subject
     return Finding(
         found.level.name,
         found.cause.value,
@@ -218,11 +224,12 @@ def _to_answer(found: findings.Finding) -> Finding:
         code=code,
         because=tuple(because),
         repair_code=condition.repair_code or None,
-        subject=condition.subject or None,
+        subject=subject or None,
         facts=dict(fact for each in reversed([*condition.chain()]) for fact in each.facts),
         reason=(condition if found.reporters else condition.because or condition).text,
         risk=condition.code.risk.value if condition.code.risk else None,
         muted=found.muted or None,
+        services=services_of(condition),
     )
 
 

@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from typing import Final
 
@@ -12,15 +13,24 @@ from ctdbpy.admin.nas.change import Changes, Current, Outcome, change, drop, put
 from ctdbpy.client.addresses import addresses_of, parse_address
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.client.targets import nodes_of
+from ctdbpy.conditions import codes
 from ctdbpy.config.parsing.quantities import parse_quantity
 from ctdbpy.config.parsing.values import InvalidValue
 from ctdbpy.config.services.iscsi_targets import admits_several
+from ctdbpy.diagnosis.health.luns import server_of, why_not_served
+from ctdbpy.diagnosis.health.snapshot import collect
+from ctdbpy.diagnosis.health.verdict import evaluate
 from ctdbpy.errors import InvalidArgument, NotFound
 from ctdbpy.nas.entries import ISCSI, Lun, Target, select
 from ctdbpy.nas.kinds.target.model import BLOCK_BYTES
 from ctdbpy.nas.subject import LIST_LUNS
+from ctdbpy.runtime.node_actions import run_on_nodes
 from ctdbpy.servers.facts.directories import normalize
 from ctdbpy.servers.facts.portals import ANY_IPV4
+from ctdbpy.wire.extensions import TROUBLE
+
+#: A smaller size without a unit was hardly meant as bytes.
+_BARE_BYTES_MIN: Final = 1 << 20
 
 _RESERVATIONS: Final = (
     "the target admits several initiators, and a failover loses their persistent reservations"
@@ -40,6 +50,7 @@ class IscsiLun(Answer):
         is_managed: False if it is declared in iscsi.yaml. Such a LUN is never changed or removed.
         size_bytes: The size that a managed LUN was given.
         revision: It changes with each change of a managed target; see `--if-revision`.
+        problem: Why initiators cannot use it. Not set if it is served.
     """
 
     target: str
@@ -51,6 +62,7 @@ class IscsiLun(Answer):
     is_managed: bool
     size_bytes: int | None = None
     revision: int | None = None
+    problem: str | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,7 +74,7 @@ class IscsiLuns(Answer):
 
 @command("Luns", Role.VIEW)
 def list_(cluster: Cluster) -> IscsiLuns:
-    """Show the iSCSI LUNs, as this node has them."""
+    """Show the iSCSI LUNs, as this node has them, and whether they are served."""
     rows = [
         IscsiLun(
             e["target"],
@@ -77,7 +89,22 @@ def list_(cluster: Cluster) -> IscsiLuns:
         )
         for e in run_here(cluster, LIST_LUNS)
     ]
-    return IscsiLuns(tuple(sorted(rows, key=lambda each: (each.target, each.number))))
+    rows.sort(key=lambda each: (each.target, each.number))
+    return IscsiLuns(tuple(_with_problems(cluster, rows)) if rows else ())
+
+
+def _with_problems(cluster: Cluster, rows: list[IscsiLun]) -> Iterator[IscsiLun]:
+    view = collect(cluster.connection, settle_s=0)
+    verdict = evaluate(view)
+    # A node reports only its first few LUNs, so one that reports any is asked for all.
+    troubled = [pnn for pnn in view.active if view.reported(pnn, TROUBLE, codes.LUN_NOT_SERVED)]
+    lists, _errors = run_on_nodes(cluster.connection, troubled, LIST_LUNS)
+    listed: dict[tuple[int | None, str], str | None] = {
+        (pnn, each["file"]): each.get("problem") for pnn, found in lists.items() for each in found
+    }
+    for row in rows:
+        problem = why_not_served(view, verdict, row.target, row.file, row.address)
+        yield replace(row, problem=problem or listed.get((server_of(view, row.address), row.file)) or None)
 
 
 @command("Luns", Role.ADMINISTER)
@@ -103,10 +130,10 @@ def add(
     Args:
         target: The target's name, as iqn.2026-11.com.example:mail. It is created if needed.
         file: A file on the cluster file system, or on a disk of a single server.
-        size: Create the file with this size, as 100G. A file that exists keeps its size.
-        address: The public address of a new target. A single server can use its own, and by default
-            listens at all of these.
-        initiator: Who may log in: a name, an address, a network, or 'any'. A new target needs one.
+        size: Required for a new file: its size with a unit, as 100G. A file that exists keeps its size.
+        address: Required for a new target in a cluster: its public address. A single server can use its
+            own, and by default listens at all of these.
+        initiator: Required for a new target: who may log in, as a name, an address, a network, or 'any'.
         number: The LUN's number. Default: the one after the target's highest.
         read_only: Initiators cannot write.
         sparse: Do not reserve the file's space.
@@ -307,6 +334,9 @@ def _find_managed(current: Current, target: str, number: int, if_revision: int |
 
 def _parse_size(text: str) -> int:
     try:
-        return parse_quantity(text, "bytes", multiple_of=BLOCK_BYTES)
+        size_bytes = parse_quantity(text, "bytes", multiple_of=BLOCK_BYTES)
     except InvalidValue as error:
         raise InvalidArgument(f"cannot use the size {text!r}: {error}") from None
+    if 0 < size_bytes < _BARE_BYTES_MIN and text.strip()[-1].isdigit():
+        raise InvalidArgument(f"cannot use the size {text!r}: give a unit, as in {text.strip()}G")
+    return size_bytes

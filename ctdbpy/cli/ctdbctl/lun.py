@@ -19,10 +19,13 @@ def _format_list(answer: Answer) -> str:
             "access": "ro" if each["is_read_only"] else "rw",
             "made_by": "ctdbctl" if each["is_managed"] else "hand",
             "size": format_size(each["size_bytes"]),
+            "state": "failing" if each["problem"] else "served",
         }
         for each in answer["luns"]
     ]
-    return format_table(rows, terminal_width()) or "no LUNs; see 'ctdbctl lun add'\n"
+    table = format_table(rows, terminal_width()) or "no LUNs; see 'ctdbctl lun add'\n"
+    failing = [each for each in answer["luns"] if each["problem"]]
+    return table + "".join(f"LUN {e['number']} of {e['target']}: {e['problem']}\n" for e in failing)
 
 
 derive(lun, luns.list_, show=lambda session, result: session.show(result, _format_list, verbatim=True))

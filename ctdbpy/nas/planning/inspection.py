@@ -80,6 +80,7 @@ class ListedLun(TypedDict):
     is_managed: bool
     size_bytes: int | None
     revision: NotRequired[int | None]
+    problem: NotRequired[str]
 
 
 def read_shares(
@@ -144,6 +145,7 @@ def list_luns(node: Node) -> list[ListedLun]:
     """List the LUNs from this node's own files, so that it works in an outage, too."""
     applied = store.last_applied(node)
     sizes = {lun.file: lun.size for each in applied.values(Target) for lun in each.luns}
+    problems = iscsi.NOT_SERVED.read(node) or {}
     return [
         ListedLun(
             target=target.name,
@@ -155,6 +157,7 @@ def list_luns(node: Node) -> list[ListedLun]:
             is_managed=is_managed,
             size_bytes=sizes.get(lun.file) or None,
             revision=applied.revision_of(Target.key_for(target.name)) if is_managed else None,
+            problem=problems.get(lun.file, ""),
         )
         for is_managed, declared in ((True, iscsi.load_managed(node)), (False, iscsi.load_by_hand(node)))
         for target in (declared.targets if declared else ())

@@ -208,5 +208,5 @@ def _lasting_refusals(run: Run) -> list[Condition]:
     for key, error in sorted(run.refused.items()):
         value = run.document.value(key)
         if value is not None and not value.IS_MONITORED and not run.document.entries[key].is_proposed:
-            conditions.append(codes.NOT_APPLIED(what=value, error=error))
+            conditions.append(codes.NOT_APPLIED(what=value, error=error, script=value.script))
     return conditions

@@ -34,6 +34,8 @@ LOAD_TIMEOUT_S: Final = 20.0
 _POLL_INTERVAL_S: Final = 0.1
 _REPORTED_MAX: Final = 5
 _UNKNOWN_STATUS: Final = {"phase": "unknown", "standing": False}
+#: By file, why the last check has found a LUN unfit. The conditions name only the first few.
+NOT_SERVED: Final = state.StateFile("70.iscsi.not-served", dict[str, str])
 
 
 def run(node: Node, event: Event) -> None:
@@ -170,6 +172,8 @@ def _monitor(node: Node) -> None:
         return  # Nothing is served before `startup` or the next `ipreallocated`.
     unfit = _find_unfit(files, faults)
     reasons = unfit | {file: fault.reason.text for file, fault in faults.items()}
+    if reasons or NOT_SERVED.exists(node):
+        NOT_SERVED.try_write(node, reasons)
     for file in list(reasons)[:_REPORTED_MAX]:
         because = faults[file].reason if file in faults else None
         node.conditions.append(codes.LUN_NOT_SERVED(file=file, error=reasons[file], because=because))

@@ -137,7 +137,8 @@ def _update_placeholders(run: Run) -> None:
             run.host.log.warning(warning)
     except OSError as error:
         # An smb.conf that cannot be written must not hold up the changes of shares.
-        run.conditions.append(codes.NOT_APPLIED(what="the placeholders in smb.conf", error=error))
+        what = "the placeholders in smb.conf"
+        run.conditions.append(codes.NOT_APPLIED(what=what, error=error, script=Share.script))
 
 
 def _limit_readers(run: Run, configuration: SambaConfiguration, gone: list[Share]) -> None:

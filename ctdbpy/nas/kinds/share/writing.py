@@ -198,7 +198,7 @@ def _roll_back(run: Run, document: DesiredState, keys: Collection[str], reason: 
     if reason:
         suspects = list(filter(None, map(document.value, keys)))
         for share in suspects[:_REPORTED_MAX]:
-            run.conditions.append(codes.NOT_APPLIED(what=share, error=reason))
+            run.conditions.append(codes.NOT_APPLIED(what=share, error=reason, script=share.script))
         raise Unloadable(reason)
 
 
