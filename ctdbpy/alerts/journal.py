@@ -10,10 +10,11 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Sequence
 from typing import Any, Final, NamedTuple
 
-#: The key of the record that is open while the deliveries to a receiver fail.
+#: The key of the record of the last attempt to send. It is open while the deliveries to a receiver fail.
 FAILING: Final = ""
 #: For each receiver. Ended conditions are kept for nodes that were off, which would end them again.
 _ENDED_MAX: Final = 200
+_PROBLEM_MAX: Final = 1000
 
 
 class Record(NamedTuple):
@@ -47,6 +48,13 @@ class Journal:
     def put(self, receiver: str, key: str, record: Record) -> None:
         """Store a record, unless a later one is known."""
         self._records.setdefault(receiver, {})[key] = max(record, self.get(receiver, key))
+
+    def note_attempt(self, receiver: str, wall_s: int, problem: str) -> None:
+        """Store the result of a delivery or a test. problem: "" if it has succeeded. wall_s: 0 for none."""
+        last = self.get(receiver, FAILING)
+        # The count has to grow, and to be odd after a failure.
+        step = 2 if last.is_open == bool(problem) else 1
+        self.put(receiver, FAILING, Record(last.messages + step, wall_s, problem[:_PROBLEM_MAX]))
 
     def merge(self, rows: Iterable[Sequence[Any]]) -> None:
         """Take over what `rows` of another copy has. Raises ValueError and TypeError."""

@@ -82,17 +82,17 @@ class Alerter:
         self._failed_s = self._failed_s if due else {}
         return sends
 
-    def on_result(self, now_s: float, send: Send, *, is_delivered: bool) -> None:
+    def on_result(self, now_s: float, send: Send, *, problem: str) -> None:
+        """problem: why the message was not delivered, "" if it was."""
         receiver = send.receiver
         self._sending.remove(receiver)
-        if is_delivered:
+        if not problem:
             self._journal.put(receiver, send.key, send.record)
         else:
             self._failed_s[receiver, send.key] = now_s
             self._failures[receiver] += 1
             self._retry_s[receiver] = now_s + min(_RETRY_S * self._failures[receiver], _RETRY_MAX_S)
-        if (failing := self._journal.get(receiver, FAILING)).is_open == is_delivered:
-            self._journal.put(receiver, FAILING, Record(failing.messages + 1, send.record.wall_s))
+        self._journal.note_attempt(receiver, send.record.wall_s, problem and f"node {self._pnn}: {problem}")
 
     def heartbeat(self) -> bytes:
         """The message for the other nodes. It has the journal only if one of them has another."""
@@ -119,7 +119,7 @@ class Alerter:
 
     @property
     def failing(self) -> list[str]:
-        """The receivers to which the last delivery of any node has failed."""
+        """The receivers to which the last delivery or test of any node has failed."""
         return [each for each in self._receivers if self._journal.get(each, FAILING).is_open]
 
     def _differences(self, receiver: str, wall_s: int) -> Iterator[Send]:

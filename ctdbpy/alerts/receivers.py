@@ -4,16 +4,30 @@
 from __future__ import annotations
 
 import socket
+import time
+from contextlib import suppress
+from typing import TypedDict
 
 from ctdbpy.alerts import delivery, node_files
+from ctdbpy.alerts.journal import FAILING
 from ctdbpy.client.databases import attach
 from ctdbpy.client.transactions import Transaction
-from ctdbpy.errors import ServiceError
+from ctdbpy.errors import CheckError, ClientError, ServiceError
 from ctdbpy.nas import receiver_urls
 from ctdbpy.nas.audit import trail
 from ctdbpy.nas.audit.model import CHANGED, HIDDEN, Change, Difference
+from ctdbpy.runtime import supervisor
 from ctdbpy.runtime.node import Node
 from ctdbpy.wire.constants import DbFlag
+
+
+class ListedReceiver(TypedDict):
+    """The scheme of a receiver's URL, and the last attempt to send to it. checked_s: 0 if there was none."""
+
+    kind: str
+    is_failing: bool
+    checked_s: int
+    problem: str
 
 
 def check(_node: Node, *, url: str) -> None:
@@ -34,6 +48,9 @@ def store(node: Node, *, urls: dict[str, str], is_dry_run: bool = False) -> list
         ):
             for name in changed:
                 transaction.store(receiver_urls.key(name), urls[name].encode())
+        # What was known of the old URL says nothing about the new one.
+        with suppress(CheckError):  # The disk may be full.
+            node_files.note_attempts(node, changed, 0, "")
         for name in changed:
             # A receiver that comes or goes gets its record with its entry.
             if urls[name] and name in known:
@@ -41,12 +58,24 @@ def store(node: Node, *, urls: dict[str, str], is_dry_run: bool = False) -> list
     return changed
 
 
-def list_(node: Node) -> dict[str, tuple[str, bool]]:
-    """By name: the scheme of the URL, and whether the last delivery has failed."""
-    failing = node_files.failing(node)
-    return {
-        name: (url.partition("://")[0], name in failing) for name, url in receiver_urls.urls(node).items()
-    }
+def list_(node: Node) -> dict[str, ListedReceiver]:
+    """The receivers by name."""
+    journal = node_files.read_journal(node)
+    found = {}
+    for name, url in receiver_urls.urls(node).items():
+        last = journal.get(name, FAILING)
+        found[name] = ListedReceiver(
+            kind=url.partition("://")[0], is_failing=last.is_open, checked_s=last.wall_s, problem=last.text
+        )
+    return found
+
+
+def note_test(node: Node, *, name: str, problem: str) -> None:
+    """Store the result of a test from all nodes. problem: "" if each has succeeded."""
+    node_files.note_attempts(node, [name], int(time.time()), problem)
+    # The check adds or removes the warning.
+    with suppress(ClientError):
+        supervisor.request_check(node)
 
 
 def test(node: Node, *, name: str) -> None:

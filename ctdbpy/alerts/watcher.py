@@ -13,14 +13,13 @@ from contextlib import suppress
 from typing import Final
 
 from ctdbpy.alerts import delivery, node_files
-from ctdbpy.alerts.journal import Journal
 from ctdbpy.alerts.machine import INTERVAL_S, Alerter, Send
 from ctdbpy.alerts.view import View, view_of
 from ctdbpy.client.connection import Connection, NoDaemon
 from ctdbpy.client.names import node_names
 from ctdbpy.diagnosis.checks.findings import Level
 from ctdbpy.diagnosis.health import snapshot
-from ctdbpy.errors import CheckError, ClientError
+from ctdbpy.errors import CheckError, ClientError, ServiceError
 from ctdbpy.nas import receiver_urls
 from ctdbpy.nas.entries import Receiver
 from ctdbpy.runtime import checks
@@ -55,10 +54,7 @@ def format_message(send: Send, host: str, names: dict[int, str]) -> delivery.Mes
 class _Watcher:
     def __init__(self, node: Node, connection: Connection, pool: ThreadPoolExecutor) -> None:
         self._node, self._connection, self._pool = node, connection, pool
-        self._journal = Journal()
-        if stored := node_files.DELIVERIES.read(node):
-            with suppress(ValueError, TypeError):
-                self._journal.merge(stored.journal)
+        self._journal = node_files.read_journal(node)
         self._alerter = Alerter(connection.pnn, self._journal)
         self._deliveries: dict[Future[None], Send] = {}
         self._names: dict[int, str] = {}
@@ -69,6 +65,7 @@ class _Watcher:
         self._connection.listen(SRVID_ALERTS)
         while urls := receiver_urls.urls(self._node):
             view, receivers = self._collect(), [name for name, url in urls.items() if url]
+            node_files.merge_attempts(self._node, self._journal)
             for send in self._alerter.step(time.monotonic(), int(time.time()), view, receivers):
                 message = format_message(send, socket.gethostname(), self._names)
                 self._deliveries[self._pool.submit(delivery.send, urls[send.receiver], message)] = send
@@ -91,7 +88,8 @@ class _Watcher:
                 self._alerter.on_heartbeat(time.monotonic(), bytes(message.data))
             for done in [each for each in self._deliveries if each.done()]:
                 send = self._deliveries.pop(done)
-                self._alerter.on_result(time.monotonic(), send, is_delivered=done.exception() is None)
+                node_files.merge_attempts(self._node, self._journal)
+                self._alerter.on_result(time.monotonic(), send, problem=_problem_of(done.exception()))
                 self._publish()
 
     def _publish(self) -> None:
@@ -101,6 +99,13 @@ class _Watcher:
             with suppress(CheckError):  # The disk may be full.
                 node_files.DELIVERIES.write(self._node, content)
                 self._saved = content
+
+
+def _problem_of(error: BaseException | None) -> str:
+    """Each role may read this. Only a ServiceError is known to have no part of the URL."""
+    if error is None:
+        return ""
+    return str(error) if isinstance(error, ServiceError) else f"cannot send: {type(error).__name__}"
 
 
 def watch(node: Node) -> None:

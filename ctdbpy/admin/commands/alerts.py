@@ -5,16 +5,19 @@ from __future__ import annotations
 
 import re
 from dataclasses import dataclass
-from typing import Final
+from typing import TYPE_CHECKING, Any, Final
 
-from ctdbpy.admin.commands.answers import Answer, Done
+from ctdbpy.admin.commands.answers import Answer, Done, format_timestamp
 from ctdbpy.admin.commands.definition import Role, command
 from ctdbpy.admin.nas.change import Changes, Current, change, drop, put, require_ready, run_here
-from ctdbpy.alerts.subject import CHECK_RECEIVER, LIST_RECEIVERS, STORE_URLS, TEST_RECEIVER
+from ctdbpy.alerts.subject import CHECK_RECEIVER, LIST_RECEIVERS, NOTE_TEST, STORE_URLS, TEST_RECEIVER
 from ctdbpy.client.nodes import Cluster, active, connected
 from ctdbpy.errors import ClientError, InvalidArgument, NotFound
 from ctdbpy.nas.entries import Receiver
 from ctdbpy.runtime.node_actions import run_on_nodes
+
+if TYPE_CHECKING:
+    from ctdbpy.alerts.receivers import ListedReceiver
 
 _URL_MAX: Final = 2000
 
@@ -25,12 +28,18 @@ class AlertReceiver(Answer):
 
     Attributes:
         kind: The scheme of its URL, such as `mailtos`. Empty if it has no URL.
-        is_failing: The last delivery to it has failed.
+        is_failing: The last delivery or test has failed.
+        state: `untested`, `ok` or `failing`: the result of the last delivery or test, on any node.
+        checked_at: The time of that.
+        problem: Why it is failing, without the words of its URL.
     """
 
     receiver: str
     kind: str
     is_failing: bool
+    state: str = "untested"
+    checked_at: str | None = None
+    problem: str | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,26 +53,50 @@ class AlertReceivers(Answer):
 def list_(cluster: Cluster) -> AlertReceivers:
     """Show who is told when a warning or an error begins and ends."""
     found = run_here(cluster, LIST_RECEIVERS)
-    return AlertReceivers(tuple(AlertReceiver(name, *found[name]) for name in sorted(found)))
+    return AlertReceivers(tuple(_to_receiver(name, found[name]) for name in sorted(found)))
+
+
+def _to_receiver(name: str, found: ListedReceiver | list[Any]) -> AlertReceiver:
+    if isinstance(found, list):  # The node has not been restarted since its upgrade.
+        found = {"kind": found[0], "is_failing": found[1], "checked_s": 0, "problem": ""}
+    checked_at = format_timestamp(found["checked_s"] * 10**6) if found["checked_s"] else None
+    if not found["kind"]:
+        state, problem = "failing", "it has no URL"
+    elif found["is_failing"]:
+        state, problem = "failing", found["problem"] or "the last delivery has failed"
+    else:
+        state, problem = "ok" if checked_at else "untested", None
+    return AlertReceiver(name, found["kind"], found["is_failing"], state, checked_at, problem)
 
 
 @command("Alerts", Role.ADMINISTER, secrets=("url",))
-def add(cluster: Cluster, *, receiver: str, url: str) -> Done:
+def add(cluster: Cluster, *, receiver: str, url: str, replace: bool = True) -> Done:
     """Tell a receiver when a warning or an error begins and ends. One that exists gets the new URL.
 
     Args:
         receiver: A name of your choice.
         url: A URL of Apprise, such as mailtos://USER:PASSWORD@example.com?to=ADDRESS or jsons://HOST/PATH.
+        replace: Give a receiver that has this name the new URL. Without that, it is refused.
     """
     new = Receiver(receiver)
     new.check()
     require_ready(cluster)
     require_usable(cluster, new, url := url.strip())
-    change(cluster, lambda _current: put(new), is_dry_run=True)
-    run_here(cluster, STORE_URLS, urls={new.identity: url})
+
+    def edit(current: Current) -> Changes:
+        if not replace and current.document.find(new):
+            raise InvalidArgument(f"cannot add {new}: it exists; choose another name, or replace its URL")
+        return put(new)
+
+    change(cluster, edit, is_dry_run=True)
+    has_changed = bool(run_here(cluster, STORE_URLS, urls={new.identity: url}))
     outcome = change(cluster, lambda _current: put(new))
     outcome.require_success(f"cannot add {new}")
-    verb = "has its new URL" if outcome.before.find(new) else "is added"
+    verb = "is added"
+    if outcome.before.find(new):
+        verb = "has its new URL"
+        if has_changed:
+            outcome.warnings.append(f"{new} existed, and its earlier URL gets no more alerts")
     return Done(f"{new} {verb}; try it with 'ctdbctl alert test {receiver}'", warning=outcome.warning)
 
 
@@ -73,11 +106,12 @@ def test(cluster: Cluster, *, receiver: str) -> Done:
     asked = Receiver(receiver)
     if asked.identity not in run_here(cluster, LIST_RECEIVERS):
         raise _not_found(asked)
-    sent, errors = run_on_nodes(
-        cluster.connection, connected(cluster.nodes()), TEST_RECEIVER, name=asked.identity
-    )
+    pnns = connected(cluster.nodes())
+    sent, errors = run_on_nodes(cluster.connection, pnns, TEST_RECEIVER, name=asked.identity)
+    reasons = "; ".join(f"node {pnn}: {text}" for pnn, text in sorted(errors.items()))
+    # A node that misses this learns it from the others.
+    run_on_nodes(cluster.connection, pnns, NOTE_TEST, name=asked.identity, problem=reasons)
     if errors:
-        reasons = "; ".join(f"node {pnn}: {text}" for pnn, text in sorted(errors.items()))
         raise ClientError(f"cannot send to {asked}: {reasons}")
     return Done(f"{asked} has accepted {len(sent)} message{'s, one from each node' * (len(sent) > 1)}")
 

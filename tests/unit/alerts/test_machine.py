@@ -38,7 +38,7 @@ class Watchers:
                 for pnn, sends in steps:
                     for send in sends:
                         if (works := self.reaches(pnn, send.receiver)) is not None:
-                            self.nodes[pnn].on_result(self.now_s, send, is_delivered=works)
+                            self.nodes[pnn].on_result(self.now_s, send, problem="" if works else "refused")
                         arrived += [f"{pnn}{'+' if send.finding else '-'}{send.key}"] * bool(works)
                     for other in part:
                         self.nodes[other].on_heartbeat(self.now_s, self.nodes[pnn].heartbeat())
