@@ -53,7 +53,9 @@ _WAITING_MAX: Final = 500
 #: The queries of these services start processes on the nodes, and may hang with a file system. They have
 #: their own threads and a shorter queue, so that the status is still answered.
 _SLOW: Final = {
-    each for service in ("Clients", "Domain", "Exports", "Luns", "Shares") for each in COMMANDS[service]
+    each
+    for service in ("Clients", "Domain", "Exports", "Luns", "Shares", "Usage")
+    for each in COMMANDS[service]
 }
 _SLOW_QUERIES_MAX: Final = 4
 SLOW_WAITING_MAX: Final = 32

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The node action for the status of a single server: what it serves, the space there, and its clients.
+"""The node actions for `ctdbctl status`: what a node serves, the space there, and its clients.
 
 It has to answer while a server, a database or a disk hangs. So it reads only the node's own files and the
 kernel's list of connections, and measures each file system in a child. A server's modules are imported only
@@ -51,18 +51,22 @@ class NodeOverview(TypedDict):
 def read(node: Node) -> NodeOverview:
     """Describe the servers whose scripts are enabled."""
     overview = NodeOverview(rows=[], count=0, clients={})
-    for script, protocol, describe in (
-        ("50.samba", "SMB", _describe_smb),
-        ("60.nfs", "NFS", _describe_nfs),
-        ("70.iscsi", "iSCSI", _describe_iscsi),
-    ):
-        if node.is_enabled(script):
-            rows, ports = describe(node)
-            overview["rows"] += sorted(rows, key=lambda each: each["share"].casefold())[:_ROWS_MAX]
-            overview["count"] += len(rows)
-            overview["clients"][protocol] = _clients_at(ports)
+    for protocol, (rows, ports) in _describe_servers(node).items():
+        overview["rows"] += sorted(rows, key=lambda each: each["share"].casefold())[:_ROWS_MAX]
+        overview["count"] += len(rows)
+        overview["clients"][protocol] = _clients_at(ports)
     add_space(node, overview["rows"])
     return overview
+
+
+def read_clients(node: Node) -> dict[str, list[str]]:
+    """Only the `clients` of `read`."""
+    return {protocol: _clients_at(ports) for protocol, (_rows, ports) in _describe_servers(node).items()}
+
+
+def served_directories(node: Node) -> set[str]:
+    """The directories of all shares, exports and LUNs that this host has a mount for."""
+    return {row["directory"] for rows, _ports in _describe_servers(node).values() for row in rows} - {""}
 
 
 def add_space(node: Node, rows: list[Row]) -> None:
@@ -92,6 +96,16 @@ def add_space(node: Node, rows: list[Row]) -> None:
             elif result["size_bytes"]:  # Some file systems report no size. They are not full.
                 row["size_bytes"] = result["size_bytes"]
                 row["free_bytes"] = result["free_bytes"]
+
+
+def _describe_servers(node: Node) -> dict[str, tuple[list[Row], list[int]]]:
+    """By protocol, the rows and the ports of the servers whose scripts are enabled."""
+    servers = (
+        ("50.samba", "SMB", _describe_smb),
+        ("60.nfs", "NFS", _describe_nfs),
+        ("70.iscsi", "iSCSI", _describe_iscsi),
+    )
+    return {protocol: describe(node) for script, protocol, describe in servers if node.is_enabled(script)}
 
 
 def _describe_smb(node: Node) -> tuple[list[Row], list[int]]:

@@ -125,6 +125,7 @@ FOLLOW_WALK: Final = Action("walks.follow", lambda: walks.follow)
 LIST_UNFINISHED_WALKS: Final = Action("walks.unfinished", lambda: walks.list_unfinished)
 
 READ_OVERVIEW: Final = Action("overview.read", lambda: overview.read, needs_trust=False)
+READ_CLIENTS: Final = Action("overview.clients", lambda: overview.read_clients, needs_trust=False)
 
 READ_SHARES: Final = Action("inspection.shares", lambda: inspection.read_shares, script="50.samba")
 READ_DOCUMENT: Final = Action("inspection.document", lambda: inspection.read_document, needs_trust=False)

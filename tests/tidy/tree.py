@@ -65,5 +65,5 @@ def syntax(path: Path) -> ast.Module:
 
 def subject_sources() -> list[Path]:
     """The modules of all packages that event scripts run."""
-    packages = ("runtime", "servers", "nas", "system", "alerts", "backup", "maintenance")
+    packages = ("runtime", "servers", "nas", "system", "alerts", "backup", "maintenance", "usage")
     return [ROOT / path for path in modules("ctdbpy") if path.parts[1] in packages]

@@ -3,13 +3,16 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from pathlib import PurePosixPath
 from typing import TYPE_CHECKING, Any
 
+from ctdbpy.admin.commands import clients
 from ctdbpy.admin.commands.access import describe_dry_run
 from ctdbpy.admin.commands.answers import Answer, Done
+from ctdbpy.admin.commands.clients import ConnectedClient
 from ctdbpy.admin.commands.definition import Role, command
 from ctdbpy.admin.commands.serving import find_serving_node, stale_warnings
 from ctdbpy.admin.nas import share_rename, walks
@@ -32,6 +35,7 @@ from ctdbpy.client.nodes import Cluster, absent, active
 from ctdbpy.errors import ClientError, InvalidArgument, NotFound
 from ctdbpy.nas.access.model.clients import why_no_hosts
 from ctdbpy.nas.access.model.user_lists import has_name
+from ctdbpy.nas.audit.comparison import hide_secrets
 from ctdbpy.nas.core.directories import KEPT
 from ctdbpy.nas.document import Document
 from ctdbpy.nas.entries import (
@@ -44,7 +48,7 @@ from ctdbpy.nas.entries import (
     Share,
 )
 from ctdbpy.nas.kinds.share import lists
-from ctdbpy.nas.kinds.share.model import DEFAULT, HOMES, inherit_options, option_name
+from ctdbpy.nas.kinds.share.model import DEFAULT, HOMES, canonical, inherit_options, option_name
 from ctdbpy.nas.subject import (
     ADOPT_SHARES,
     LIST_DIRECTORIES,
@@ -99,6 +103,12 @@ class SmbShare(Answer):
         stored_read: The same for `--read`.
         stored_write: The same for `--write`.
         group: The group that was named for its directory.
+        owner: The same for the user.
+        options: The further parameters of Samba, of a managed share. A value that may contain a secret, such
+            as a command, is `(hidden)`; `share options` has it.
+        stored_modules: What `share set --module` would replace.
+        stored_read_only: What `share set --read-only` has set. `is_read_only` is the effect of all settings.
+        stored_write_through: The same for `--write-through`. Not set if nobody has chosen.
     """
 
     share: str
@@ -135,6 +145,28 @@ class SmbShare(Answer):
     stored_read: tuple[str, ...] = ()
     stored_write: tuple[str, ...] = ()
     group: str = ""
+    owner: str = ""
+    options: Mapping[str, str] = field(default_factory=dict)
+    stored_modules: tuple[str, ...] = ()
+    stored_read_only: bool = False
+    stored_write_through: bool | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class ShareDetails(Answer):
+    """One share, and the first of the `client_count` connections to it. `warnings` say what is missing."""
+
+    share: SmbShare
+    clients: tuple[ConnectedClient, ...]
+    client_count: int
+    warnings: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class ShareOptions(Answer):
+    """The further parameters of Samba that a share has, with their secrets."""
+
+    options: Mapping[str, str]
 
 
 @dataclass(frozen=True, slots=True)
@@ -168,8 +200,31 @@ class HandlesSet(Answer):
 @command("Shares", Role.VIEW)
 def list_(cluster: Cluster) -> SmbShares:
     """Show the SMB shares and their free space."""
+    return _read_shares(cluster)
+
+
+@command("Shares", Role.VIEW)
+def show(cluster: Cluster, *, share: str) -> ShareDetails:
+    """Show a share's settings, who may use it, its space, and its clients."""
+    found = _read_shares(cluster, only=share)
+    if not found.shares:
+        raise NotFound(f"cannot find the share {share!r}; see 'ctdbctl share list'")
+    row = found.shares[0]
+    connected = clients.list_(cluster, share=row.share)
+    return ShareDetails(row, connected.clients, connected.total, found.warnings + connected.warnings)
+
+
+@command("Shares", Role.ADMINISTER, read_only=True)
+def options(cluster: Cluster, *, share: str) -> ShareOptions:
+    """Show a share's further parameters of Samba, also those that may contain a secret."""
+    return ShareOptions(read_current(cluster, with_shares=True).managed_share(share).options or {})
+
+
+def _read_shares(cluster: Cluster, only: str | None = None) -> SmbShares:
     pnn, outage = find_serving_node(cluster.connection)
     entries = run_on_node(cluster.connection, pnn, LIST_SHARES, cached=bool(outage))
+    if only is not None:
+        entries = [each for each in entries if canonical(each["share"]) == canonical(only)]
     usages = measure(cluster, pnn, filter(None, map(_directory, entries)))
     document = Document()
     if not outage and any(each["is_managed"] for each in entries):
@@ -224,6 +279,11 @@ def list_(cluster: Cluster) -> SmbShares:
                 stored_read=tuple(wanted.read),
                 stored_write=tuple(wanted.write),
                 group=wanted.group,
+                owner=wanted.owner,
+                options=hide_secrets(wanted.options or {}),
+                stored_modules=tuple(wanted.modules),
+                stored_read_only=wanted.read_only,
+                stored_write_through=wanted.write_through,
                 network_path=rf"\\{each['server']}\{each['share']}" if "server" in each else "",
             )
         )

@@ -1,19 +1,21 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""What one node serves, and to whom. The status of a single server shows it."""
+"""What one node serves, and to whom. `ctdbctl status` shows it."""
 
 from __future__ import annotations
 
 from dataclasses import dataclass
+from ipaddress import ip_address
 from typing import Final
 
 from ctdbpy.admin.commands.answers import Answer
 from ctdbpy.admin.commands.definition import Role, command
 from ctdbpy.client.nodes import Cluster
-from ctdbpy.nas.subject import READ_OVERVIEW
+from ctdbpy.nas.subject import READ_CLIENTS, READ_OVERVIEW
 from ctdbpy.runtime.node_actions import ask_nodes
 
 #: That of `nas.overview`. To import it would slow down the status.
 _TIMEOUT_S: Final = 4.0
+_PEER_TIMEOUT_S: Final = 1.5
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,17 +52,23 @@ class Overview(Answer):
         shares: The first 20 of each protocol.
         share_count: The number of all shares, exports and LUNs.
         error: Why the node cannot tell. The other fields are then empty.
+        silent_nodes: Those of the other nodes that have not named their clients.
     """
 
     shares: tuple[ServedPath, ...] = ()
     share_count: int = 0
     clients: tuple[ConnectedHosts, ...] = ()
     error: str | None = None
+    silent_nodes: tuple[int, ...] = ()
 
 
 @command("Shares", Role.VIEW)
-def overview(cluster: Cluster) -> Overview:
-    """Show this node's shares, exports and LUNs, their space, and its clients, also in an outage."""
+def overview(cluster: Cluster, *, nodes: tuple[int, ...] = ()) -> Overview:
+    """Show this node's shares, exports and LUNs, their space, and its clients, also in an outage.
+
+    Args:
+        nodes: Include the clients of these nodes.
+    """
     connection, pnn = cluster.connection, cluster.connection.pnn
     results, errors = ask_nodes(
         connection, [pnn], READ_OVERVIEW.name, {}, min(_TIMEOUT_S, connection.timeout_s)
@@ -79,5 +87,19 @@ def overview(cluster: Cluster) -> Overview:
         )
         for row in found["rows"]
     )
-    clients = tuple(ConnectedHosts(protocol, tuple(hosts)) for protocol, hosts in found["clients"].items())
-    return Overview(shares, found["count"], clients)
+    timeout_s = min(_PEER_TIMEOUT_S, connection.timeout_s)
+    of_peers, errors = ask_nodes(connection, set(nodes) - {pnn}, READ_CLIENTS.name, {}, timeout_s)
+    clients = _join_clients([found["clients"], *of_peers.values()])
+    return Overview(shares, found["count"], clients, silent_nodes=tuple(sorted(errors)))
+
+
+def _join_clients(of_nodes: list[dict[str, list[str]]]) -> tuple[ConnectedHosts, ...]:
+    """A host that is connected to several nodes counts once."""
+    by_protocol: dict[str, set[str]] = {}
+    for clients in of_nodes:
+        for protocol, hosts in clients.items():
+            by_protocol.setdefault(protocol, set()).update(hosts)
+    return tuple(
+        ConnectedHosts(protocol, tuple(sorted(hosts, key=lambda each: int(ip_address(each)))))
+        for protocol, hosts in by_protocol.items()
+    )

@@ -30,6 +30,7 @@ from ctdbpy.admin.commands import risks as _risks
 from ctdbpy.admin.commands import scripts as _scripts
 from ctdbpy.admin.commands import shares as _shares
 from ctdbpy.admin.commands import summary as _summary
+from ctdbpy.admin.commands import usage as _usage
 from ctdbpy.admin.commands import users as _users
 from ctdbpy.admin.remote.stubs import C, Method, Service
 
@@ -39,6 +40,8 @@ class SharesService(Service[C]):
 
     access = Method(_access.access)
     list = Method(_shares.list_)
+    show = Method(_shares.show)
+    options = Method(_shares.options)
     add = Method(_shares.add)
     set = Method(_shares.set_)
     adopt = Method(_shares.adopt)
@@ -245,6 +248,12 @@ class ScriptsService(Service[C]):
     run = Method(_scripts.run)
 
 
+class UsageService(Service[C]):
+    """The throughput, the clients and the space over time, from the samples that each node keeps."""
+
+    history = Method(_usage.history)
+
+
 class UsersService(Service[C]):
     """Local users and groups: list, add, change and remove them on all nodes."""
 
@@ -284,5 +293,6 @@ class Services(Generic[C]):
         self.nas: NasService[C] = NasService(client)
         self.risks: RisksService[C] = RisksService(client)
         self.scripts: ScriptsService[C] = ScriptsService(client)
+        self.usage: UsageService[C] = UsageService(client)
         self.users: UsersService[C] = UsersService(client)
         self.groups: GroupsService[C] = GroupsService(client)

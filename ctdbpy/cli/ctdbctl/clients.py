@@ -61,6 +61,11 @@ def show(session: Session, result: ClientList | FileList | FileReason | ClientRe
         print_note(session.format_message(f"warning: {warning}"))
 
 
+def format_connections(session: Session, connections: list[Answer]) -> str:
+    """Connections as a table."""
+    return _format_answer(session, {"clients": connections})
+
+
 def _format_answer(session: Session, answer: Answer) -> str:
     def table(field: str, *columns: str) -> str:
         rows = [_with_labels(session, row) for row in answer.get(field, ())]

@@ -38,6 +38,7 @@ _COMMANDS: Final = {
     "files": ("clients", "Show the files that SMB clients have open or locked."),
     "close": ("clients", "Close an open file by force."),
     "events": ("why", "Show what happened to nodes, and who changed the NAS."),
+    "usage": ("usage", "Show throughput, clients and space over the last day."),
     "top": ("top.command", "Show live cluster activity."),
     "page": ("page", "Log in to the web UI, or open it to the network."),
     "node": ("node.group", "Nodes: states, draining, roles, counters, running commands."),
@@ -74,7 +75,18 @@ _COMMANDS: Final = {
     "version": ("about", "Show the version of this program."),
 }
 _SECTIONS: Final = {
-    "See what is going on": ("status", "why", "explain", "risk", "clients", "files", "events", "top", "page"),
+    "See what is going on": (
+        "status",
+        "why",
+        "explain",
+        "risk",
+        "clients",
+        "files",
+        "events",
+        "usage",
+        "top",
+        "page",
+    ),
     "Run the file service": (
         "share",
         "export",

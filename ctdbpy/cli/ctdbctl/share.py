@@ -5,24 +5,27 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, BinaryIO
+from typing import TYPE_CHECKING, BinaryIO, Final
 
 import click
 
 from ctdbpy.admin.commands import access, shares
+from ctdbpy.cli.ctdbctl.clients import format_connections
 from ctdbpy.cli.ctdbctl.framework.access_changes import format_route
 from ctdbpy.cli.ctdbctl.framework.commands import Answer, group, yes_option
 from ctdbpy.cli.ctdbctl.framework.derived import derive
 from ctdbpy.cli.ctdbctl.framework.remote import supports_api
 from ctdbpy.cli.ctdbctl.framework.secrets import password_option, read_password
 from ctdbpy.cli.ctdbctl.framework.session import Session, print_note, terminal_width
-from ctdbpy.cli.ctdbctl.framework.tables import format_size, format_table
+from ctdbpy.cli.ctdbctl.framework.tables import EVERYBODY, format_fields, format_size, format_table
 from ctdbpy.errors import ClientError
 from ctdbpy.nas.access.model.user_lists import has_name
 from ctdbpy.wire.text import printable
 
 if TYPE_CHECKING:
     from ctdbpy.admin.commands import exports
+
+_CLIENTS_SHOWN: Final = 10
 
 share = group("SMB shares.", plumbing=("setup", "undo-setup", "directories", "groups"))
 
@@ -41,33 +44,10 @@ def show_list(
 def format_rows(entries: list[Answer], *columns: str) -> str:
     """A table of shares or exports with these first columns, and their problems below it."""
 
-    def has_rules(entry: Answer) -> bool:
-        return any("(" in client for client in entry.get("clients", ()))
-
-    def describe_access(entry: Answer) -> str:
-        if entry["is_read_only"]:
-            return "ro"
-        return entry.get("access") or ("by client" if has_rules(entry) else "rw")
-
     rows = [
         {
             **{column: each[column] for column in columns},
-            "access": describe_access(each)
-            + (", guests" if each.get("admits_guests") else "")
-            + (", continuous" if each.get("is_continuous") else "")
-            + (", durable" if each.get("is_durable") else "")
-            + (", write-through" if each.get("writes_through") and not each["is_continuous"] else "")
-            + "".join(f", {name}" for name in each.get("purposes", ()))
-            + (", snapshots" if each.get("snapshots") else "")
-            + (
-                f", vfs_{each['client']}{', unchecked' * (not each['is_checked'])}"
-                if each.get("client")
-                else ""
-            )
-            + (f", {each['sec']}" if each.get("sec") else "")
-            + "".join(f", NFSv{version}" for version in each.get("versions", ()))
-            + (", root" if each.get("root_squash") is False else "")
-            + (", any port" if each.get("privileged_port") is False else ""),
+            "access": _describe_access(each),
             # Some file systems report no size. They are not full.
             "size": format_size(each["size_bytes"] or None),
             "free": format_size(each["free_bytes"] if each["size_bytes"] else None),
@@ -76,9 +56,35 @@ def format_rows(entries: list[Answer], *columns: str) -> str:
         for each in entries
     ]
     # A rule that is cut would hide rights.
-    table = format_table(rows) if any(map(has_rules, entries)) else format_table(rows, terminal_width())
+    table = format_table(rows) if any(map(_has_rules, entries)) else format_table(rows, terminal_width())
     problems = (printable(f"{each[columns[0]]}: {each['problem']}") for each in entries if each["problem"])
     return table + "".join(f"{line}\n" for line in problems)
+
+
+def _has_rules(entry: Answer) -> bool:
+    return any("(" in client for client in entry.get("clients", ()))
+
+
+def _describe_access(entry: Answer) -> str:
+    """What a share or an export allows, and its features."""
+    words = [entry.get("access") or ("by client" if _has_rules(entry) else "rw")]
+    if entry["is_read_only"]:
+        words = ["ro"]
+    features = {
+        "guests": entry.get("admits_guests"),
+        "continuous": entry.get("is_continuous"),
+        "durable": entry.get("is_durable"),
+        "write-through": entry.get("writes_through") and not entry["is_continuous"],
+        **dict.fromkeys(entry.get("purposes", ()), True),
+        "snapshots": entry.get("snapshots"),
+        f"vfs_{entry.get('client')}": entry.get("client"),
+        "unchecked": entry.get("client") and not entry["is_checked"],
+        str(entry.get("sec")): entry.get("sec"),
+        **{f"NFSv{version}": True for version in entry.get("versions", ())},
+        "root": entry.get("root_squash") is False,
+        "any port": entry.get("privileged_port") is False,
+    }
+    return ", ".join(words + [name for name, is_on in features.items() if is_on])
 
 
 def _format_list(answer: Answer) -> str:
@@ -95,8 +101,54 @@ def _listed_names(row: Answer) -> list[str]:
             name += " (reads)"
         names.append(name)
     if row["admits_all"]:
-        names.insert(0, "all")
+        names.insert(0, EVERYBODY)
     return names
+
+
+def _show_details(session: Session, result: shares.ShareDetails) -> None:
+    session.show(result, partial(_format_details, session), verbatim=True)
+    for warning in result.warnings:
+        print_note(session.format_message(f"warning: {warning}"))
+
+
+def _format_details(session: Session, answer: Answer) -> str:
+    row = answer["share"]
+    space = f"{format_size(row['free_bytes'])} free of {format_size(row['size_bytes'])}"
+    fields = {
+        "share": row["share"],
+        "network_path": row["network_path"],
+        "path": row["path"],
+        "comment": row["comment"],
+        "problem": row["problem"],
+        "space": space if row["size_bytes"] else "unknown",
+        "quota": format_size(row["quota_bytes"]),
+        "snapshots": row["snapshots"],
+        "access": _describe_access(row),
+        "may_connect": EVERYBODY
+        if row["admits_all"]
+        else list(dict.fromkeys(row["allow"] + row["write"] + row["read"])),
+        "writers": row["write"],
+        "readers": row["read"],
+        "refused": row["deny"],
+        "from_hosts": row["hosts_allow"] or "any",
+        "browseable": row["is_browseable"],
+        "Windows_ACLs": row["has_acls"] if row["is_managed"] else None,
+        "modules": row["modules"],
+        "made_by": "ctdbctl" if row["is_managed"] else "hand",
+        "clients": answer["client_count"] or "none",
+    }
+    text = format_fields({name: value for name, value in fields.items() if value not in (None, "", [])})
+    if row["options"]:
+        text += f"\nfurther options of Samba:\n{_format_options(row)}"
+    if shown := answer["clients"][:_CLIENTS_SHOWN]:
+        text += f"\n{format_connections(session, shown)}"
+    if more := answer["client_count"] - len(shown):
+        text += f"and {more} more; see 'ctdbctl clients --share'\n"
+    return text
+
+
+def _format_options(answer: Answer) -> str:
+    return "".join(printable(f"{name} = {text}") + "\n" for name, text in answer["options"].items())
 
 
 def _format_access(answer: Answer) -> str:
@@ -129,6 +181,10 @@ def _show_choices(session: Session, result: shares.Choices) -> None:
 
 
 derive(share, shares.list_, show=partial(show_list, _format_list))
+derive(share, shares.show, show=_show_details)
+derive(
+    share, shares.options, show=lambda session, result: session.show(result, _format_options, verbatim=True)
+)
 derive(share, shares.add)
 derive(share, shares.set_)
 derive(share, shares.adopt, positional=["shares"])

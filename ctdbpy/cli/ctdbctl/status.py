@@ -1,8 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """`ctdbctl status`: the cluster at a glance, from what this node's daemon knows.
 
-It does not wait for other nodes. For an unresponsive node it shows the last known state, since when, and why.
-A single server shows its shares, their space and its clients in place of the state of a cluster.
+For an unresponsive node it shows the last known state, since when, and why, and does not ask for its clients.
 """
 
 from __future__ import annotations
@@ -28,6 +27,8 @@ from ctdbpy.wire.link_security import PLAIN
 
 #: For each node or protocol. `ctdbctl ip list` and `ctdbctl clients` show all.
 _ADDRESSES_SHOWN: Final = 4
+#: Of all protocols together, so that the verdict stays on the screen.
+_SHARES_SHOWN: Final = 8
 
 
 @click.command(cls=CtlCommand)
@@ -45,10 +46,7 @@ _ADDRESSES_SHOWN: Final = 4
 @watch_option
 @click.pass_obj
 def status(session: Session, check: bool, allow_maintenance: bool) -> int:
-    """Show whether the cluster serves, what has to be repaired, and the states of the nodes.
-
-    A single server also shows its shares, their free space, and its clients.
-    """
+    """Show whether the cluster serves, what has to be repaired, its shares, its clients and its nodes."""
     if not (check or allow_maintenance):
         _show_status(session)
         return 0
@@ -67,16 +65,18 @@ def _show_status(session: Session) -> None:
     result = session.run(cluster.status)
     # The API has added the last run of `qualify` that its own node knows.
     answer = to_json_data(result if session.api else with_qualification(result))
-    if len(result.nodes) == 1:
-        answer = {**answer, "overview": _read_overview(session)}
+    # Programs poll the JSON of a cluster, which must not start a process on each node.
+    if len(result.nodes) == 1 or not (session.as_json or session.only):
+        answer = {**answer, "overview": _read_overview(session, result)}
     session.show(answer, _format_status)
 
 
-def _read_overview(session: Session) -> Answer:
-    from ctdbpy.admin.commands import summary  # The status of a cluster does without its imports.
+def _read_overview(session: Session, status: cluster.ClusterStatus) -> Answer:
+    from ctdbpy.admin.commands import summary  # `--check` and the JSON of a cluster do without its imports.
 
+    peers = [each for each in status.nodes if not each.this_node and "DISCONNECTED" not in each.state]
     try:
-        found = session.run(summary.overview)
+        found = session.run(summary.overview, nodes=tuple(each.node for each in peers))
     except ClientError as error:  # The API may be that of an older release.
         found = summary.Overview(error=str(error))
     answer: Answer = to_json_data(found)
@@ -119,11 +119,25 @@ def _format_addresses(answer: Answer) -> str:
     """Which node serves which public addresses. A node that is cut off does not know that."""
     served = {f"node {row['pnn']}": row["addresses"] for row in answer["nodes"]}
     served["no node"] = answer["unserved_addresses"]
-    lines = ""
+    total, unserved = sum(map(len, served.values())), len(answer["unserved_addresses"])
+    if not total:
+        return ""
+    if answer["verdict"]["is_cut_off"]:
+        return "\nthis node cannot tell which public addresses are served\n"
+    lines = f"\npublic addresses: {_count_served(answer, total, unserved)}\n"
     for holder, addresses in served.items():
         if addresses:
             lines += f"{holder} has {_format_some(addresses)}\n"
-    return f"\n{lines}" if lines and not answer["verdict"]["is_cut_off"] else ""
+    return lines
+
+
+def _count_served(answer: Answer, total: int, unserved: int) -> str:
+    """A node keeps its addresses if no other node is better, also while its clients cannot work."""
+    doubtful = sum(len(row["addresses"]) for row in answer["nodes"] if row["service"] in ("ERROR", "UNKNOWN"))
+    if not (unserved or doubtful):
+        return "all are served"
+    text = f"{total - unserved - doubtful} of {total} are served"
+    return f"{text}, {doubtful} on a node that has a problem" if doubtful else text
 
 
 def _format_some(addresses: list[str]) -> str:
@@ -136,6 +150,7 @@ def _format_shares(overview: Answer) -> str:
         return f"shares and clients are unknown: {overview['error']}\n"
     if not overview["shares"]:
         return "no share is known yet; see 'ctdbctl share --help'\n"
+    shown = _first_shares(overview["shares"])
     rows = [
         {
             "share": each["share"],
@@ -144,15 +159,26 @@ def _format_shares(overview: Answer) -> str:
             "size": tables.format_size(each["size_bytes"]),
             "free": tables.format_size(each["free_bytes"]),
         }
-        for each in overview["shares"]
+        for each in shown
     ]
     text = tables.format_table(rows, terminal_width())
     if more := overview["share_count"] - len(rows):
         text += f"and {more} more; see 'ctdbctl share list', 'export list' and 'lun list'\n"
-    for each in overview["shares"]:
+    for each in shown:
         if each["error"]:
             text += f"{each['share']}: cannot reach its directory: {each['error']}\n"
     return text
+
+
+def _first_shares(shares: list[Answer]) -> list[Answer]:
+    """Each protocol gets its part of the rows."""
+    by_protocol: dict[str, list[Answer]] = {}
+    for each in shares:
+        by_protocol.setdefault(each["protocol"], []).append(each)
+    rows = list(by_protocol.values())
+    while sum(map(len, rows)) > _SHARES_SHOWN:
+        max(rows, key=len).pop()
+    return [each for of_protocol in rows for each in of_protocol]
 
 
 def _format_clients(overview: Answer) -> str:
@@ -160,16 +186,17 @@ def _format_clients(overview: Answer) -> str:
     for each in overview["clients"]:
         hosts = each["addresses"]
         fields[f"{each['protocol']} clients"] = f"{len(hosts)} ({_format_some(hosts)})" if hosts else "none"
-    return tables.format_fields(fields)
+    text = tables.format_fields(fields)
+    for pnn in overview["silent_nodes"] if fields else ():
+        text += f"the clients of node {pnn} are unknown\n"
+    return text
 
 
 def _cluster_fields(answer: Answer) -> dict[str, Any]:
-    fields = {
-        "leader": "none is known" if answer["leader"] is None else f"node {answer['leader']}",
-        "recovery_mode": answer["recovery_mode"],
-        "generation": "invalid" if answer["generation"] is None else answer["generation"],
-        "lmasters": answer["lmasters"],
-    }
+    """The table of nodes has the leader, and the verdict names a recovery."""
+    fields = {}
+    if answer["leader"] is None:
+        fields["leader"] = "none is known"
     if answer["quorum"] is not None:
         fields["quorum"] = answer["quorum"]["needed"]
         if answer["quorum"]["waits"]:
@@ -184,11 +211,10 @@ def _cluster_fields(answer: Answer) -> dict[str, Any]:
 
 
 def _format_status(answer: Answer) -> str:
-    parts = [_format_verdict(answer)]
+    parts = [_format_verdict(answer), _format_shares(answer["overview"]), _format_clients(answer["overview"])]
     fields = _cluster_fields(answer)
-    if overview := answer.get("overview"):
-        parts += [_format_shares(overview), _format_clients(overview)]
-        # These exist only while something is amiss. The verdict names a recovery.
+    if len(answer["nodes"]) == 1:
+        # These exist only while something is amiss.
         fields = {name: fields[name] for name in ("run_state", "quorum_waits") if name in fields}
     rows = answer["nodes"]
     if answer["verdict"]["is_cut_off"]:

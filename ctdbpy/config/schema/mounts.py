@@ -94,7 +94,11 @@ def mount_of(path: str, mounts: Path = MOUNTS) -> Mount | None:
     Follows symbolic links. Stops at the first file system that other hosts may serve, because access to it
     could hang.
     """
-    found = read_mounts(mounts)
+    return find_mount(path, read_mounts(mounts))
+
+
+def find_mount(path: str, found: Mapping[str, Mount]) -> Mount | None:
+    """`mount_of` for a caller with many paths, which reads the mounts once."""
     if not found:
         return None
     mount = found.get("/")

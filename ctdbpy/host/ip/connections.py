@@ -22,7 +22,7 @@ from dataclasses import dataclass
 from typing import Final, Protocol
 
 from ctdbpy.host.ip import raw_packets
-from ctdbpy.host.ip.netlink import Netlink, parse_attributes
+from ctdbpy.host.ip.netlink import READ_BYTES, Netlink, parse_attributes
 from ctdbpy.host.ip.raw_packets import ETHERTYPE_IPV4, ETHERTYPE_IPV6, Segment, TcpFlag
 
 #: The netlink family that reports on sockets.
@@ -58,6 +58,13 @@ _REQUEST_BYTECODE: Final = 1
 _PORT_EQUALS: Final = 11
 _SO_ATTACH_FILTER: Final = 26
 _FILTER: Final = struct.Struct("=HBBI")
+#: SKNLGRP_INET_TCP_DESTROY and SKNLGRP_INET6_TCP_DESTROY. Each of their packets has one message.
+_DESTROY_GROUPS: Final = 0x1 | 0x4
+_HEADER_BYTES: Final = 16
+_PORT_OFFSET: Final = _HEADER_BYTES + 4
+_SO_RCVBUFFORCE: Final = 33
+#: Room for some thousand connections that end together, as at a failover.
+_ENDINGS_BYTES: Final = 4 << 20
 
 
 @dataclass(frozen=True, slots=True)
@@ -83,6 +90,11 @@ class TcpSocket:
     retransmits: int = 0
     sent_bytes: int = 0
     received_bytes: int = 0
+
+    @property
+    def cookie(self) -> bytes:
+        """The part of `identity` that stays the same when the connection ends."""
+        return self.identity[-8:]
 
 
 class Identified(Protocol):
@@ -115,6 +127,46 @@ def established_at(netlink: Netlink, port: int) -> list[TcpSocket]:
         return _in_states(netlink, 1 << _TCP_ESTABLISHED, _port_filter(port))
     except FileNotFoundError:  # The kernel has no module tcp_diag.
         return [each for each in _read_proc_net() if each.is_established and each.port == port]
+
+
+def all_at(netlink: Netlink, port: int) -> list[TcpSocket]:
+    """Return the connections to a port of this host, also those that begin or end. Raises OSError."""
+    return _in_states(netlink, _ALL_STATES, _port_filter(port))
+
+
+def open_endings(ports: Collection[int]) -> socket.socket:
+    """Open a socket that gets the last counters of each connection to these ports. Raises OSError."""
+    flags = socket.SOCK_RAW | socket.SOCK_CLOEXEC | socket.SOCK_NONBLOCK
+    endings = socket.socket(socket.AF_NETLINK, flags, FAMILY)
+    try:
+        # Load the port. If it is one of these, skip to the last instruction, which accepts the message.
+        tests = [(0x15, len(ports) - number, 0, port) for number, port in enumerate(ports)]
+        attach_filter(
+            endings, [(0x28, 0, 0, _PORT_OFFSET), *tests, (0x06, 0, 0, 0), (0x06, 0, 0, 0xFFFFFFFF)]
+        )
+        try:
+            endings.setsockopt(socket.SOL_SOCKET, _SO_RCVBUFFORCE, _ENDINGS_BYTES)
+        except PermissionError:
+            endings.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, _ENDINGS_BYTES)
+        endings.bind((0, _DESTROY_GROUPS))
+    except OSError:
+        endings.close()
+        raise
+    return endings
+
+
+def read_endings(endings: socket.socket) -> Iterator[TcpSocket]:
+    """Yield the connections that have ended, except those lost in a full buffer. Raises OSError."""
+    while True:
+        try:
+            message = endings.recv(READ_BYTES)
+        except BlockingIOError:
+            return
+        except OSError as error:
+            if error.errno != errno.ENOBUFS:
+                raise
+        else:
+            yield _parse_socket(message[_HEADER_BYTES:])
 
 
 def listening_ports(netlink: Netlink) -> set[int]:

@@ -47,6 +47,11 @@ def compare(old: object, new: object) -> tuple[Difference, ...]:
     return tuple(differences)
 
 
+def hide_secrets(options: Mapping[str, str]) -> dict[str, str]:
+    """These options, with HIDDEN for each value that may contain a secret."""
+    return {name: HIDDEN if _is_secret(name, text) else text for name, text in options.items()}
+
+
 def without_secrets(text: str, value: object) -> str:
     """Hide the secrets of a value in a text, such as a server's error that quotes its configuration."""
     for name, _nothing, item in _different_fields("", None, value):

@@ -11,6 +11,8 @@ from ctdbpy.wire.text import printable
 
 #: Shown for an unknown or empty value.
 EMPTY_CELL: Final = "-"
+#: Shown for a list that admits all because it is empty.
+EVERYBODY: Final = "everybody"
 _GAP: Final = "  "
 #: A column is not made narrower than this.
 _MIN_COLUMN_WIDTH: Final = 8
