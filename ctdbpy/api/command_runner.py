@@ -54,7 +54,7 @@ _WAITING_MAX: Final = 500
 #: their own threads and a shorter queue, so that the status is still answered.
 _SLOW: Final = {
     each
-    for service in ("Clients", "Domain", "Exports", "Luns", "Shares", "Usage")
+    for service in ("Backups", "Clients", "Domain", "Exports", "Logs", "Luns", "Shares", "Snapshots", "Usage")
     for each in COMMANDS[service]
 }
 _SLOW_QUERIES_MAX: Final = 4

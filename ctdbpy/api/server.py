@@ -23,7 +23,6 @@ from typing import Final
 import grpc
 
 from ctdbpy.admin.commands import daemons
-from ctdbpy.admin.logins.issuer import AUDIT_LOG
 from ctdbpy.admin.remote.channels import PORT
 from ctdbpy.api import network_port
 from ctdbpy.api.admission import STREAMS_MAX
@@ -40,6 +39,7 @@ from ctdbpy.errors import ClientError, CtdbpyError, HostError
 from ctdbpy.host.unix_socket import ListeningSocket
 from ctdbpy.servers.api.api_server import PAGE_SOCKET
 from ctdbpy.servers.api.records import CertificateAuthority
+from ctdbpy.servers.api.subject import AUDIT_LOG
 from ctdbpy.store.tdb import robust_mutexes_supported
 from ctdbpy.system.host import host_names
 from ctdbpy.wire.text import printable
@@ -214,7 +214,7 @@ class _EscapingFormatter(logging.Formatter):
 
 def _configure_logging(audit_log: Path | None) -> None:
     journal = logging.StreamHandler()
-    journal.setFormatter(_EscapingFormatter())
+    journal.setFormatter(_EscapingFormatter("%(levelname)s: %(message)s"))
     logging.basicConfig(level=logging.INFO, handlers=[journal])
     if audit_log is None:
         return

@@ -38,8 +38,11 @@ class BackupSeries:
         return sorted((path for path in found if name.fullmatch(path.name)), reverse=True)
 
     def new_path(self, *, is_complete: bool) -> Path:
-        """The path for a backup that is made now."""
-        return self.directory / f"{self._stem(time.time())}{_SUFFIX if is_complete else _PARTIAL}"
+        """The path for a backup that is made now. If a file has that name, it is dated a second later."""
+        time_s, suffix = time.time(), _SUFFIX if is_complete else _PARTIAL
+        while os.path.lexists(path := self.directory / f"{self._stem(time_s)}{suffix}"):
+            time_s += 1
+        return path
 
     def prune(self, keep: int) -> list[Path]:
         """Delete and return all but the newest `keep` backups. Also deletes abandoned temporary files.

@@ -123,11 +123,12 @@ def read_databases(
     """
     attached = databases.list_databases(connection, connection.pnn)
     parts, missing = [], _unopened_databases(connection, attached)
-    for database in sorted(attached, key=lambda each: each.name):
+    wanted = [
+        each for each in attached if not each.is_volatile and (secrets or each.name not in SECRET_DATABASES)
+    ]
+    for number, database in enumerate(sorted(wanted, key=lambda each: each.name), 1):
         is_secret = database.name in SECRET_DATABASES
-        if database.is_volatile or (is_secret and not secrets):
-            continue
-        progress(f"'{database.name}' is copied")
+        progress(f"'{database.name}' is copied (database {number} of {len(wanted)})")
         file = stack.enter_context(_anonymous_file(scratch, in_memory=is_secret))
         try:
             with databases.open_file(connection, database) as tdb:

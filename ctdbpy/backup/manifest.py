@@ -102,6 +102,15 @@ class Manifest:
     missing: tuple[str, ...] = ()
     sealed: ArchiveMember | None = None
 
+    @property
+    def summary(self) -> str:
+        """What the backup has, for a sentence."""
+        files = len({each.path for each in self.files})
+        secrets = "with" if self.sealed is not None else "without"
+        return (
+            f"{len(self.databases)} databases and {files} files of {len(self.nodes)} nodes, {secrets} secrets"
+        )
+
     def members(self) -> Iterator[ArchiveMember]:
         """The members that follow the manifest, in order."""
         yield from (each.member for each in self.databases)

@@ -18,7 +18,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from ctdbpy.backup import cluster_backup
+from ctdbpy.backup import catalogue, cluster_backup
 from ctdbpy.backup.creation import NodePart, prune_backups
 from ctdbpy.backup.encryption import read_key
 from ctdbpy.backup.nightly_backup import NightlyOptions, read_options
@@ -65,6 +65,7 @@ def back_up_if_due(node: Node) -> Outcome:
         if not _commit(connection, options, series, begun):
             # Another node was quicker. Its commit causes the next run.
             return Outcome(None)
+        catalogue.remember(node, directory=str(options.directory))
         ended = _back_up(connection, options, key, begun, has_partial=schedule.has_partial(series))
         _commit(connection, options, begun, ended)
         return Outcome(ended.problems)
@@ -98,6 +99,12 @@ def check_directory(node: Node, directory: Path) -> None:
     # A restore runs the event scripts of its backup as root.
     if status.st_uid != os.geteuid() or status.st_mode & (stat.S_IWGRP | stat.S_IWOTH):
         raise ClientError(f"{cannot}: other users could replace backups; give it to root, with mode 700")
+    check_place(node, directory)
+
+
+def check_place(node: Node, directory: Path) -> None:
+    """Raise ClientError if clients reach a directory, or backups contain it. It need not exist."""
+    cannot = f"cannot use '{directory}'"
     spellings = (directory, directory.resolve())
     for what, top in _unsafe_places(node):
         if any(each.is_relative_to(top) for each in spellings):
@@ -153,7 +160,7 @@ def _back_up(
             key=key,
             progress=lambda _text: None,
             prefix=series.prefix,
-            check_parts=partial(_compare_keys, options.key_file, key),
+            check_parts=partial(compare_keys, options.key_file, key),
         )
     except CtdbpyError as error:
         problem = codes.NIGHTLY_BACKUP_FAILED(error=f"on node {connection.pnn}: {error}")
@@ -180,7 +187,7 @@ def _back_up(
     return series
 
 
-def _compare_keys(key_file: Path | None, key: bytes, parts: Sequence[NodePart]) -> list[str]:
+def compare_keys(key_file: Path | None, key: bytes, parts: Sequence[NodePart]) -> list[str]:
     """If keys differ, the administrator's copy may not open this backup. So it must not replace others."""
     if key_file is None:
         return []

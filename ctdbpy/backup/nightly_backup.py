@@ -50,11 +50,13 @@ def read_options(node: Node) -> NightlyOptions:
         raise node.option_error("CTDB_BACKUP_TIME", "it must be a time of day, as 03:00") from None
     keep = node.option_int("CTDB_BACKUP_KEEP", 14, minimum=1)
     has_secrets = node.option_bool("CTDB_BACKUP_SECRETS", default=True)
-    return NightlyOptions(directory, keep, _key_file(node) if has_secrets else None, time)
+    return NightlyOptions(directory, keep, key_path(node) if has_secrets else None, time)
 
 
-def _key_file(node: Node) -> Path:
-    """Its place is fixed, because a backup has each file that an option names, and not encrypted.
+def key_path(node: Node) -> Path:
+    """The file with the passphrase of the secrets.
+
+    Its place is fixed, because a backup has each file that an option names, and not encrypted.
 
     All releases encrypt the files in this directory, and `node add` copies them.
     """
@@ -65,7 +67,7 @@ def inputs(node: Node) -> list[object]:
     """The options, the key, and the database in which the nodes record their backups."""
     found: list[object] = [node.option(name) for name in _OPTIONS]
     with suppress(OSError):
-        found.append(_key_file(node).lstat().st_ctime_ns)
+        found.append(key_path(node).lstat().st_ctime_ns)
     with node.connect(timeout_s=_DAEMON_TIMEOUT_S) as connection:
         found.append(script_database.seqnum(connection))
     return found

@@ -9,11 +9,20 @@ from ctdbpy.runtime.declarations import Action, Job, Service, lazy_import
 from ctdbpy.runtime.state import Lifetime, Marker
 
 if TYPE_CHECKING:
-    from ctdbpy.backup import database_backup, link_transfer, nightly, nightly_backup, noted_counters
+    from ctdbpy.backup import (
+        catalogue,
+        database_backup,
+        link_transfer,
+        nightly,
+        nightly_backup,
+        noted_counters,
+        requested,
+    )
 else:
     database_backup, link_transfer, nightly, nightly_backup, noted_counters = lazy_import(
         "ctdbpy.backup", "database_backup", "link_transfer", "nightly", "nightly_backup", "noted_counters"
     )
+    catalogue, requested = lazy_import("ctdbpy.backup", "catalogue", "requested")
 
 #: A nightly backup that takes longer is killed.
 NIGHTLY_TIMEOUT_S: Final = 50 * 60
@@ -43,6 +52,13 @@ RESTORE_SERVICE: Final = Service(
 
 #: Its request proves that the caller has the cluster key, and its answer is encrypted.
 SEND_FILES: Final = Action("backup.files", lambda: link_transfer.send, needs_trust=False, is_rare=True)
+LIST_BACKUPS: Final = Action("backup.list", lambda: catalogue.read, needs_trust=False, is_rare=True)
+REMEMBER_DIRECTORY: Final = Action("backup.remember", lambda: catalogue.remember, is_rare=True)
+PREPARE_DIRECTORY: Final = Action("backup.prepare", lambda: requested.prepare, is_rare=True)
+HAS_KEY: Final = Action("backup.has_key", lambda: catalogue.has_key, is_rare=True)
+STORE_KEY: Final = Action("backup.store_key", lambda: requested.store_key, is_rare=True)
+BEGIN_BACKUP: Final = Action("backup.begin", lambda: requested.begin, is_rare=True)
+FOLLOW_BACKUP: Final = Action("backup.follow", lambda: requested.follow, is_rare=True)
 
 NOTE_COUNTERS: Final = Job(
     "note-counters", lambda: noted_counters.note_after_restore, timeout_s=600, interval_s=60
@@ -64,4 +80,7 @@ BACK_UP_CLUSTER: Final = Job(
     retry_s=10,
     retry_max_s=NIGHTLY_INTERVAL_S,
     is_rare=True,
+)
+BACK_UP_NOW: Final = Job(
+    "requested-backup", lambda: requested.back_up, timeout_s=NIGHTLY_TIMEOUT_S, is_rare=True
 )

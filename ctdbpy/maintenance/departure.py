@@ -48,7 +48,7 @@ class DrainEnded(ClientError):
 
 
 class GaveUp(DrainEnded):
-    """Clients were left at the deadline, and the drain was asked not to cut them off."""
+    """The drain was asked not to cut off the clients that were left at its deadline, or was called off."""
 
 
 class Departure:
@@ -115,6 +115,10 @@ class Departure:
                 terms = self._current(terms)
                 self._note_cuts()
                 if not _left_s(terms):
+                    # The list can take seconds, in which an administrator may extend the drain.
+                    self._list()
+                    terms = self._current(terms)
+                if not _left_s(terms):
                     self._act_at_deadline(terms, served)
                     return
                 if time.monotonic() >= list_s:
@@ -124,6 +128,7 @@ class Departure:
             # The node answers when the number changes, or after a second.
             served = self._connections(served.count) or served
         if not self.is_stopped():
+            self.check_not_called_off(terms)
             self._note_cuts()
             self._cut("the node is drained")
         self._report(f"node {self._pnn} has no clients any more", 0)
@@ -136,6 +141,11 @@ class Departure:
         if not flags & (NodeFlag.PERMANENTLY_DISABLED | NodeFlag.STOPPED):
             raise DrainEnded(f"the drain of node {self._pnn} has ended: the node is in service again")
         return bool(flags & NodeFlag.STOPPED)
+
+    def check_not_called_off(self, terms: DrainTerms) -> None:
+        """Raises GaveUp if an administrator has given the drain up."""
+        if self._current(terms).is_called_off:
+            raise GaveUp(f"an administrator has given up the drain of node {self._pnn}")
 
     def describe_cuts(self) -> str:
         """Why clients were cut off, and what that has broken; "" if none were."""
@@ -216,7 +226,7 @@ class Departure:
     # -- the end ----------------------------------------------------------------------------------------
 
     def _act_at_deadline(self, terms: DrainTerms, served: ServedConnections) -> None:
-        self._list()
+        self.check_not_called_off(terms)
         named = self._name_clients(served)
         if terms.gives_up:
             raise GaveUp(f"the drain of node {self._pnn} has given up at its deadline; it waited for {named}")

@@ -232,11 +232,13 @@ class Drain:
         self._move_addresses(force=force)
         try:
             departure.wait(terms)
+            if served is not None and served.count:
+                self._let_clients_reconnect()
+            if not departure.is_stopped():
+                departure.check_not_called_off(terms)
         except GaveUp as error:
             then = self._give_up(terms)
             raise GaveUp("; ".join(filter(None, [str(error), then, departure.describe_cuts()]))) from None
-        if served is not None and served.count:
-            self._let_clients_reconnect()
         try:
             self._stop(departure, was_disabled=terms.was_disabled, force=force)
         except ClientError as error:

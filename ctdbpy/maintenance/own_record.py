@@ -112,8 +112,11 @@ def _follow(node: Node, connection: Connection, entry: NodeEntry, record: Mainte
 
 def is_draining(node: Node, connection: Connection) -> bool:
     """Whether a drain of this node has begun, and no administrator has resumed the node since."""
-    flags = Cluster(connection).node(connection.pnn).flags
-    return bool(flags & OUT_OF_SERVICE) and _DRAIN.exists(node)
+    entry = Cluster(connection).node(connection.pnn)
+    if not (entry.flags & OUT_OF_SERVICE and _DRAIN.exists(node)):
+        return False
+    # A drain that has given up leaves a node disabled that was so before, but deletes the record.
+    return find_record(connection, entry) is not None
 
 
 def is_forced(node: Node) -> bool:
@@ -153,6 +156,16 @@ def end(this_node: Node, *, node: int) -> None:
 def expect(node: Node, *, process: list[int] | None, force: bool) -> None:
     """This node is being drained by the command with this node and pid. None: that command has ended."""
     _DRAIN.write(node, _Drain(process, force))
+
+
+def go_on(node: Node) -> None:
+    """Have this node finish its drain, unless the drain's command still runs. That may have failed."""
+    drain = _DRAIN.read(node) or _Drain()
+    with node.connect(timeout_s=_TIMEOUT_S) as connection:
+        if drain.process and process_exists(connection, *drain.process):
+            return
+    _DRAIN.write(node, _Drain(force=drain.force))
+    jobs.trigger(node, FINISH_DRAIN)
 
 
 def _directory(node: Node) -> Path:

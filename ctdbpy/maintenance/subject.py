@@ -47,3 +47,4 @@ FINISH_DRAIN: Final = Job(
 BEGIN_MAINTENANCE: Final = Action("maintenance.begin", lambda: own_record.begin, needs_trust=False)
 END_MAINTENANCE: Final = Action("maintenance.end", lambda: own_record.end, needs_trust=False)
 EXPECT_DRAIN: Final = Action("maintenance.expect", lambda: own_record.expect, needs_trust=False)
+GO_ON_DRAINING: Final = Action("maintenance.go_on", lambda: own_record.go_on, needs_trust=False)

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import time
 from datetime import UTC, datetime
+from typing import TypedDict
 
 from ctdbpy.client.nodes import Cluster, connected
 from ctdbpy.conditions import codes
@@ -19,6 +20,15 @@ from ctdbpy.runtime.declarations import Outcome
 from ctdbpy.runtime.node import Node
 from ctdbpy.servers.storage import snapshot_schedule, snapshots
 from ctdbpy.wire.controls import Control
+
+
+class Listing(TypedDict):
+    """directory: where the snapshots lie. reason: why there can be none."""
+
+    directory: str
+    schedule: str
+    reason: str
+    snapshots: list[snapshots.Listed]
 
 
 def follow(node: Node, *, is_needed: bool) -> None:
@@ -84,6 +94,23 @@ def take(node: Node, *, share: str) -> str:
     schedules = [each.snapshots for each in document.with_directories() if each.path == found.path]
     snapshots.take(found.path, snapshot_schedule.merge(schedules), now)
     return now.strftime("%Y-%m-%d %H:%M:%S UTC")
+
+
+def list_(node: Node, *, share: str, path: str) -> Listing | None:
+    """The snapshots of a managed share, or of an export. None if there is no such entry."""
+    document = store.read(node)
+    found = document.get(Share, share) if share else document.get(Export, path)
+    if found is None:
+        return None
+    schedules = [each.snapshots for each in document.with_directories() if each.path == found.path]
+    schedule = snapshot_schedule.merge(schedules)
+    if found.client:
+        reason = f"snapshots need a mount, and this share uses vfs_{found.client}"
+    else:
+        reason = snapshots.why_unsupported(found.path)
+    listed = [] if reason else snapshots.describe(found.path, schedule)
+    directory = f"{found.path}/{snapshot_schedule.DIRECTORY}"
+    return Listing(directory=directory, schedule=schedule, reason=reason, snapshots=listed)
 
 
 def _cluster_time(node: Node) -> datetime:

@@ -139,6 +139,7 @@ LIST_GROUPS: Final = Action("inspection.groups", lambda: inspection.list_groups,
 PLAN_CHANGE: Final = Action("survey.plan", lambda: survey.plan, script="50.samba")
 
 TAKE_SNAPSHOT: Final = Action("snapshots.take", lambda: previous_versions.take)
+LIST_SNAPSHOTS: Final = Action("snapshots.list", lambda: previous_versions.list_, needs_trust=False)
 
 WAKE_RECONCILER: Final = Action("document.wake", lambda: triggers.wake, needs_trust=False)
 

@@ -34,12 +34,14 @@ class DrainTerms:
         deadline_us: Until then, the drain waits for clients.
         gives_up: At the deadline the node serves again. Otherwise its clients are cut off.
         was_disabled: The node was disabled before the drain, and stays so after it.
+        is_called_off: An administrator has given it up. The node serves again even if no client is left.
     """
 
     set_us: int
     deadline_us: int
     gives_up: bool = False
     was_disabled: bool = False
+    is_called_off: bool = False
 
     @classmethod
     def from_fields(cls, fields: Mapping[str, Any]) -> Self:
@@ -47,7 +49,8 @@ class DrainTerms:
         set_us, deadline_us = int(fields["set_us"]), int(fields["deadline_us"])
         if not 0 <= set_us <= deadline_us < 2**57:
             raise ValueError("a time is out of range")
-        return cls(set_us, deadline_us, bool(fields["gives_up"]), bool(fields["was_disabled"]))
+        gives_up, was_disabled = bool(fields["gives_up"]), bool(fields["was_disabled"])
+        return cls(set_us, deadline_us, gives_up, was_disabled, bool(fields.get("is_called_off")))
 
 
 @dataclass(frozen=True, slots=True)

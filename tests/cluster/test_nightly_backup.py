@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Nightly backups on the test bed, turned on as docs/how-to/backup.md says."""
+"""Nightly backups on the test bed, turned on by their options."""
 
 from __future__ import annotations
 

@@ -7,6 +7,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from typing import ClassVar, Final
 
+from ctdbpy.admin.commands import pause
 from ctdbpy.admin.commands.answers import Answer, format_timestamp, pnn_or_none
 from ctdbpy.admin.commands.definition import Role, command
 from ctdbpy.admin.commands.states import NodeState, node_states
@@ -170,6 +171,7 @@ class ClusterStatus(Answer):
         lmasters: The lmasters of the current generation.
         unserved_addresses: Public addresses that no node serves.
         notes: Remarks that do not affect the verdict.
+        is_paused: An administrator has paused the cluster's automatic actions, until `paused_until_at`.
         qualification: Not set if the cluster was never tested.
         schema_version: The version of the API and of the JSON output. Within a version, fields are only
             added.
@@ -191,6 +193,8 @@ class ClusterStatus(Answer):
     #: Front ends fill this in: the daemons do not know it (`admin.qualify.drift`).
     qualification: Qualification | None = None
     schema_version: int = 1
+    is_paused: bool = False
+    paused_until_at: str | None = None
 
 
 @command("Cluster", Role.VIEW)
@@ -264,6 +268,8 @@ def status(cluster: Cluster, *, settle_s: float = snapshot.SETTLE_S) -> ClusterS
             *(sorted(storage_costs) if len(nodes) > 1 else ()),
         ),
         link_security=LinkRules(links.security.value, links.has_key),
+        is_paused=connection.pnn in profiles and bool(profiles[connection.pnn].get("paused")),
+        paused_until_at=pause.end_of_pause(view.reasons),
     )
 
 

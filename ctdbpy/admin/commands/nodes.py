@@ -284,11 +284,12 @@ def drain(
 ) -> Done:
     """Take a node out of service gracefully: move its addresses, let its clients leave, then stop it.
 
-    Each SMB client goes to another node as soon as it is idle and has no open file. The command shows whom it
-    waits for. At the deadline it cuts the rest off, and names the locks and writers that this breaks. Repeat
-    the command to change the deadline.
+    Each SMB client goes to another node as soon as it is idle and has no open file. The drain shows whom it
+    waits for. At the deadline it cuts the rest off, and names the locks and writers that this breaks. Until
+    then you can extend it, cut it short, or give it up.
 
-    The node stays out of service until `resume`, also after a reboot.
+    Reboot the node only when the drain has ended. It stays out of service until you resume it, also after a
+    reboot.
 
     Args:
         clients_limit_s: How long to wait for clients to close their files.

@@ -3,6 +3,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from typing import Final
 
@@ -10,13 +12,16 @@ from ctdbpy.admin.commands.answers import Done
 from ctdbpy.admin.commands.definition import Role, command
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.client.quorum import profiles_of
+from ctdbpy.conditions import codes
 from ctdbpy.errors import ClientError, InvalidArgument
 from ctdbpy.wire.controls import Control
-from ctdbpy.wire.extensions import PauseRequest
+from ctdbpy.wire.extensions import PauseRequest, Reason
 from ctdbpy.wire.profiles import CLUSTER_PAUSE, Profile
 
 #: A forgotten pause must not leave clients at a broken node for long.
 MINUTES_MAX: Final = 24 * 60
+#: The daemons keep the end of a pause in this form, and pass it on as it is.
+_UNTIL_FORMAT: Final = "%Y-%m-%d %H:%M:%S UTC"
 
 
 @command("Cluster", Role.OPERATE, method="Pause")
@@ -31,7 +36,7 @@ def pause_cluster(cluster: Cluster, *, minutes: int = 60) -> Done:
     """
     if not 1 <= minutes <= MINUTES_MAX:
         raise InvalidArgument(f"cannot pause the cluster for {minutes} minutes: give 1 to {MINUTES_MAX}")
-    until = f"{datetime.now(UTC) + timedelta(minutes=minutes):%Y-%m-%d %H:%M:%S} UTC"
+    until = (datetime.now(UTC) + timedelta(minutes=minutes)).strftime(_UNTIL_FORMAT)
     _send(cluster, "pause", PauseRequest(0, minutes * 60_000, until))
     return Done(f"the cluster is paused until {until}")
 
@@ -46,6 +51,16 @@ def resume_cluster(cluster: Cluster) -> Done:
 
 def is_paused(cluster: Cluster) -> bool:
     return bool(_own_profile(cluster).get("paused"))
+
+
+def end_of_pause(reasons: Iterable[Reason]) -> str | None:
+    """When the pause ends that these standing reasons report. None without one."""
+    for each in reasons:
+        if each.condition and each.condition.code == codes.CLUSTER_PAUSED:
+            with suppress(ValueError):
+                until = datetime.strptime(each.condition.fact("until"), _UNTIL_FORMAT).replace(tzinfo=UTC)
+                return until.isoformat(timespec="milliseconds")
+    return None
 
 
 def _own_profile(cluster: Cluster) -> Profile:

@@ -175,6 +175,7 @@ def make_plan(
     replaces = "" if made_from is None else facts.file_identity(read_cluster(made_from, str(source)))
     if replaces:
         _stored_facts(cluster.connection, reachable, replaces)
+    cluster.progress(f"{len(reachable)} nodes have checked the new configuration")
     changed, found = _dry_run(cluster, text, source, reachable)
     quorum = Quorum(found[cluster.connection.pnn][facts.QUORUM])
     if quorum is Quorum.NONE and len(members) > 1:
@@ -210,6 +211,7 @@ def apply_plan(
         change.extend(STORE_ON_HOST_TIMEOUT_S + ROLLBACK_AFTER_S)
         return keep_there(pnn, why)
 
+    cluster.progress(f"{len(plan.reachable)} nodes have stored the new configuration")
     first, *others = sorted(plan.reachable)
     # Always begin with the same node. If two administrators apply files at the same time, that node refuses
     # the second one before anything is changed.

@@ -50,7 +50,6 @@ from ctdbpy.servers.api.records import (
 from ctdbpy.system.subject import READ_NAMES
 from ctdbpy.wire.constants import DbFlag, NodeFlag
 
-AUDIT_LOG: Final = "/var/log/ctdb/api-audit.log"
 #: Lifetime of the CA certificate.
 _CA_LIFETIME_DAYS: Final = 3650
 #: Certificates are backdated by this much, to allow for clock skew.

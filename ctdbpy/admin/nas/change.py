@@ -341,6 +341,9 @@ def watch(cluster: Cluster, revision: int, outcome: Outcome) -> None:
         if not found["waits_for"]:
             return
         why = f"node {format_pnns(found['waits_for'])} has not applied it yet"
+        cluster.progress(
+            f"all nodes have applied the change (node {format_pnns(found['waits_for'])} has not yet)"
+        )
     for key, failure in outcome.failures.items():
         why = f"it was refused ({failure}), and the rollback has not reached all nodes yet"
         outcome.failures[key] += "; the rollback has not reached all nodes yet"

@@ -115,6 +115,7 @@ class MembershipChange:
         assert old is not None, "only a member joins again"
         try:
             self._discover(record)
+            self._cluster.progress("the computer account has a new password")
             self._run_here(HAS_ACCOUNT, record=record, login=self._login)
             self._run_here(JOIN_DOMAIN, record=record, login=self._login, ou=ou)
         except ClientError as error:
@@ -168,6 +169,7 @@ class MembershipChange:
     def _start_servers(self) -> str:
         """Commit the join. Returns why it has failed, or ""."""
         cluster = Cluster(self._cluster.connection, limit_s=self._limit_s, progress=self._cluster.progress)
+        cluster.progress("Samba and winbindd run with the domain's settings")
         wanted = change.put(SambaSetup(registry_globals=True), Service(WINBIND))
         try:
             outcome = change.change(cluster, lambda _current: wanted, scripts=follower.SCRIPTS)
@@ -182,6 +184,7 @@ class MembershipChange:
         if not (addresses and record["registers_dns"]):
             self.notes.append(f"Kerberos works only if you give {dns_name(record)} its addresses in DNS")
             return
+        self._cluster.progress("DNS has the public addresses")
         with suppress(ClientError):
             self._set_addresses(record, addresses)
             return

@@ -8,6 +8,7 @@ from typing import Generic
 from ctdbpy.admin.commands import access as _access
 from ctdbpy.admin.commands import addresses as _addresses
 from ctdbpy.admin.commands import alerts as _alerts
+from ctdbpy.admin.commands import backups as _backups
 from ctdbpy.admin.commands import clients as _clients
 from ctdbpy.admin.commands import cluster as _cluster
 from ctdbpy.admin.commands import configuration as _configuration
@@ -16,10 +17,12 @@ from ctdbpy.admin.commands import counters as _counters
 from ctdbpy.admin.commands import daemons as _daemons
 from ctdbpy.admin.commands import databases as _databases
 from ctdbpy.admin.commands import domain as _domain
+from ctdbpy.admin.commands import drains as _drains
 from ctdbpy.admin.commands import exports as _exports
 from ctdbpy.admin.commands import fences as _fences
 from ctdbpy.admin.commands import forwarded as _forwarded
 from ctdbpy.admin.commands import holders as _holders
+from ctdbpy.admin.commands import logs as _logs
 from ctdbpy.admin.commands import luns as _luns
 from ctdbpy.admin.commands import membership as _membership
 from ctdbpy.admin.commands import nas as _nas
@@ -29,6 +32,7 @@ from ctdbpy.admin.commands import reasons as _reasons
 from ctdbpy.admin.commands import risks as _risks
 from ctdbpy.admin.commands import scripts as _scripts
 from ctdbpy.admin.commands import shares as _shares
+from ctdbpy.admin.commands import snapshots as _snapshots
 from ctdbpy.admin.commands import summary as _summary
 from ctdbpy.admin.commands import usage as _usage
 from ctdbpy.admin.commands import users as _users
@@ -90,6 +94,15 @@ class AlertsService(Service[C]):
     add = Method(_alerts.add)
     test = Method(_alerts.test)
     remove = Method(_alerts.remove)
+
+
+class BackupsService(Service[C]):
+    """Backups of the cluster's configuration and databases: list them, make one, and schedule them."""
+
+    list = Method(_backups.list_)
+    create = Method(_backups.create)
+    schedule = Method(_backups.schedule)
+    unschedule = Method(_backups.unschedule)
 
 
 class ClientsService(Service[C]):
@@ -195,6 +208,15 @@ class DomainService(Service[C]):
     leave = Method(_domain.leave)
 
 
+class DrainsService(Service[C]):
+    """Drains that are under way, and nodes in maintenance: show them, wait longer, cut, or give up."""
+
+    list = Method(_drains.list_)
+    extend = Method(_drains.extend)
+    cut = Method(_drains.cut)
+    give_up = Method(_drains.give_up)
+
+
 class ExportsService(Service[C]):
     """NFS exports: list, add, change and remove them on all nodes."""
 
@@ -212,6 +234,12 @@ class FencesService(Service[C]):
     status = Method(_fences.status)
     test = Method(_fences.test)
     history = Method(_fences.history)
+
+
+class LogsService(Service[C]):
+    """The logs of the nodes."""
+
+    read = Method(_logs.read)
 
 
 class LunsService(Service[C]):
@@ -248,6 +276,12 @@ class ScriptsService(Service[C]):
     run = Method(_scripts.run)
 
 
+class SnapshotsService(Service[C]):
+    """The snapshots of shares and exports."""
+
+    list = Method(_snapshots.list_)
+
+
 class UsageService(Service[C]):
     """The throughput, the clients and the space over time, from the samples that each node keeps."""
 
@@ -281,18 +315,22 @@ class Services(Generic[C]):
         self.shares: SharesService[C] = SharesService(client)
         self.addresses: AddressesService[C] = AddressesService(client)
         self.alerts: AlertsService[C] = AlertsService(client)
+        self.backups: BackupsService[C] = BackupsService(client)
         self.clients: ClientsService[C] = ClientsService(client)
         self.cluster: ClusterService[C] = ClusterService(client)
         self.configuration: ConfigurationService[C] = ConfigurationService(client)
         self.nodes: NodesService[C] = NodesService(client)
         self.databases: DatabasesService[C] = DatabasesService(client)
         self.domain: DomainService[C] = DomainService(client)
+        self.drains: DrainsService[C] = DrainsService(client)
         self.exports: ExportsService[C] = ExportsService(client)
         self.fences: FencesService[C] = FencesService(client)
+        self.logs: LogsService[C] = LogsService(client)
         self.luns: LunsService[C] = LunsService(client)
         self.nas: NasService[C] = NasService(client)
         self.risks: RisksService[C] = RisksService(client)
         self.scripts: ScriptsService[C] = ScriptsService(client)
+        self.snapshots: SnapshotsService[C] = SnapshotsService(client)
         self.usage: UsageService[C] = UsageService(client)
         self.users: UsersService[C] = UsersService(client)
         self.groups: GroupsService[C] = GroupsService(client)

@@ -22,6 +22,7 @@ from ctdbpy.config.paths import Paths
 from ctdbpy.errors import ClientError
 from ctdbpy.servers.api.api_database import read_local_copy
 from ctdbpy.servers.api.records import parse_ca, parse_logins
+from ctdbpy.servers.api.subject import AUDIT_LOG
 from ctdbpy.wire.text import printable
 
 api = group("Who may use the cluster's API over the network.")
@@ -151,7 +152,7 @@ def _is_unrelated_file(file: Path) -> bool:
 def audit(text: str) -> None:
     """Append a line to this node's audit log, whether or not ctdbpy-api runs."""
     paths = Paths.from_environment(os.environ)
-    path = paths.var / "api-audit.log" if paths.test_mode else issuer.AUDIT_LOG
+    path = paths.var / "api-audit.log" if paths.test_mode else AUDIT_LOG
     now = datetime.now().astimezone().strftime("%Y-%m-%d %H:%M:%S,%f")[:-3]
     line = printable(f"{now} {os.environ.get('SUDO_USER') or getpass.getuser()} with ctdbctl: {text}")
     try:

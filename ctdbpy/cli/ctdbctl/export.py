@@ -8,13 +8,13 @@ from typing import BinaryIO
 
 import click
 
-from ctdbpy.admin.commands import exports
+from ctdbpy.admin.commands import exports, snapshots
 from ctdbpy.admin.nas.file import require_small
 from ctdbpy.cli.ctdbctl.framework.commands import Answer, group
 from ctdbpy.cli.ctdbctl.framework.derived import derive
 from ctdbpy.cli.ctdbctl.framework.remote import supports_api
 from ctdbpy.cli.ctdbctl.framework.session import Session
-from ctdbpy.cli.ctdbctl.share import format_rows, show_list
+from ctdbpy.cli.ctdbctl.share import format_rows, format_snapshots, show_list
 from ctdbpy.config.parsing.files import decode_text
 from ctdbpy.nas.document import BYTES_MAX
 
@@ -58,3 +58,12 @@ def adopt(session: Session, path: str, is_all: bool, file: BinaryIO | None) -> N
     require_small(len(content), source)
     text = decode_text(content, source)
     session.show_result(session.run(exports.adopt, path=path, all=is_all, text=text, source=source))
+
+
+@export.command("snapshots")
+@supports_api
+@click.argument("path")
+@click.pass_obj
+def list_snapshots(session: Session, path: str) -> None:
+    """Show the snapshots of an export, the newest first."""
+    session.show(session.run(snapshots.list_, path=path), format_snapshots, verbatim=True)

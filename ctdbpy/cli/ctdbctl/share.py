@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, BinaryIO, Final
 
 import click
 
-from ctdbpy.admin.commands import access, shares
+from ctdbpy.admin.commands import access, shares, snapshots
 from ctdbpy.cli.ctdbctl.clients import format_connections
 from ctdbpy.cli.ctdbctl.framework.access_changes import format_route
 from ctdbpy.cli.ctdbctl.framework.commands import Answer, group, yes_option
@@ -39,6 +39,14 @@ def show_list(
     session.show(result, format_list, verbatim=True)
     for warning in result.warnings:
         print_note(session.format_message(f"warning: {warning}"))
+
+
+def format_snapshots(answer: Answer) -> str:
+    """A table of the snapshots of a share or an export, or why it has none."""
+    if not answer["snapshots"]:
+        return f"no snapshots: {answer['reason']}\n" if answer["reason"] else "no snapshots\n"
+    rows = [{column: each[column] for column in ("at", "kind", "path")} for each in answer["snapshots"]]
+    return format_table(rows, terminal_width())
 
 
 def format_rows(entries: list[Answer], *columns: str) -> str:
@@ -275,3 +283,12 @@ def _format_test(answer: Answer) -> str:
     if len({row["node"] for row in rows}) == 1:
         return f"{table}OK, but one node has all addresses, so locks between nodes were not tested\n"
     return f"{table}OK: data and locks are the same at all addresses\n"
+
+
+@share.command("snapshots")
+@supports_api
+@click.argument("name", metavar="SHARE")
+@click.pass_obj
+def list_snapshots(session: Session, name: str) -> None:
+    """Show the snapshots of a share, the newest first."""
+    session.show(session.run(snapshots.list_, share=name), format_snapshots, verbatim=True)

@@ -128,9 +128,10 @@ class FenceDevices:
         # An agent without `reboot` closes a port of a switch. The host behind it still runs, and could write.
         if operation.action is FenceAction.ON and b"reboot" not in await self._actions(device, operation):
             return FenceReply(0, error="it controls no power: reboot the host, then open its port")
-        result = await self._run(
-            device, operation, argv, await asyncio.to_thread(_agent_input, device, operation)
-        )
+        options = await asyncio.to_thread(_agent_input, device, operation)
+        result = await self._run(device, operation, argv, options)
+        if not result.is_success:
+            result = replace(result, output=_without_secrets(result.output, device, options))
         answer = _reply_from_exit(result, operation.action)
         if answer.error and operation.action is FenceAction.STATUS and not result.timed_out:
             actions = await self._actions(device, operation)
@@ -224,6 +225,16 @@ def _agent_input(device: FenceDevice, operation: FenceOperation) -> bytes:
             f"cannot start '{device.target}': its options are longer than {_STDIN_BYTES_MAX} bytes"
         )
     return stdin_data
+
+
+def _without_secrets(output: bytes, device: FenceDevice, stdin_data: bytes) -> bytes:
+    """An agent that fails may quote its options. Its last line goes to the log and the status."""
+    names = {name.encode() for name, _path in device.secrets}
+    for line in stdin_data.splitlines():
+        name, _equals, value = line.partition(b"=")
+        if name in names and value:
+            output = output.replace(value, b"(masked)")
+    return output
 
 
 def _agent_path(name: str) -> str:

@@ -71,6 +71,11 @@ def mask_data(data: Any) -> Any:
             return data
 
 
+def is_secret_name(name: str) -> bool:
+    """Whether the name of a setting or variable suggests that its value is a secret."""
+    return _SECRET_NAME.search(name) is not None
+
+
 def _mask_lines(lines: list[str]) -> Iterator[str]:
     quote = ""
     is_key = False

@@ -12,6 +12,7 @@ if TYPE_CHECKING:
 else:
     api_database, api_server = lazy_import("ctdbpy.servers.api", "api_database", "api_server")
 
+AUDIT_LOG: Final = "/var/log/ctdb/api-audit.log"
 #: On a busy host, the server needs this long to load gRPC.
 START_TIMEOUT_S: Final = 60.0
 

@@ -14,7 +14,7 @@ import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from datetime import UTC, datetime
-from typing import Final
+from typing import Final, NamedTuple
 
 from ctdbpy.config.schema.storage import CEPHFS, GLUSTERFS
 from ctdbpy.errors import ServiceError
@@ -30,14 +30,54 @@ _REASONS: Final = {
 }
 
 
+class Listed(NamedTuple):
+    """A snapshot. time_s: when it was taken, in Unix time."""
+
+    name: str
+    time_s: float | None
+    kind: str
+
+
 def require(path: str, scratch: str) -> None:
     """Fail unless a directory can have snapshots. scratch: an empty one on its file system."""
-    if (kind := locations.kind_of(path)) != CEPHFS:
-        more = "; those of GlusterFS cover a whole volume, and need LVM" if kind == GLUSTERFS else ""
-        raise ServiceError(f"snapshots need CephFS{more}")
+    if reason := why_unsupported(path):
+        raise ServiceError(reason)
     with _opened(scratch) as directory:
         os.mkdir("probe", dir_fd=directory)
         os.rmdir("probe", dir_fd=directory)
+
+
+def why_unsupported(path: str) -> str:
+    """Why the file system of a path has no snapshots; "" if it has."""
+    kind = locations.kind_of(path)
+    if kind == CEPHFS:
+        return ""
+    more = "; those of GlusterFS cover a whole volume, and need LVM" if kind == GLUSTERFS else ""
+    return f"snapshots need CephFS{more}"
+
+
+def describe(path: str, schedule: str) -> list[Listed]:
+    """All snapshots that show a directory, the newest first. Those without a known time come last."""
+    with _opened(path, "list the snapshots") as directory:
+        taken = _taken(directory)
+        scheduled = snapshot_schedule.scheduled(schedule, taken)
+        found = [
+            Listed(at.strftime(NAME_FORMAT), at.timestamp(), "scheduled" if at in scheduled else "manual")
+            for at in taken
+        ]
+        for name in set(os.listdir(directory)) - {each.name for each in found}:
+            # CephFS shows the snapshot NAME of a directory above as _NAME_INODE.
+            kind = "inherited" if name.startswith("_") else "other"
+            found.append(Listed(name, _birth_time(f"{path}/{DIRECTORY}/{name}"), kind))
+    return sorted(found, key=lambda each: (-(each.time_s or 0), each.name))
+
+
+def _birth_time(snapshot: str) -> float | None:
+    """The snapshot's own times are those of its directory, and say nothing about when it was taken."""
+    try:
+        return float(os.getxattr(snapshot, "ceph.snap.btime", follow_symlinks=False))
+    except (OSError, ValueError):
+        return None
 
 
 def are_open_to_users(path: str) -> bool:
@@ -81,9 +121,9 @@ def take(path: str, schedule: str, now: datetime) -> None:
 
 
 @contextmanager
-def _opened(path: str) -> Iterator[int]:
+def _opened(path: str, what: str = "take a snapshot") -> Iterator[int]:
     if locations.kind_of(path) != CEPHFS or os.path.realpath(path) != path:
-        raise ServiceError(f"cannot take a snapshot: '{path}' is not a directory on CephFS")
+        raise ServiceError(f"cannot {what}: '{path}' is not a directory on CephFS")
     try:
         directory = os.open(f"{path}/{DIRECTORY}", os.O_DIRECTORY | os.O_NOFOLLOW)
         try:
@@ -91,9 +131,7 @@ def _opened(path: str) -> Iterator[int]:
         finally:
             os.close(directory)
     except OSError as error:
-        raise ServiceError(
-            f"cannot take a snapshot: {_REASONS.get(error.errno or 0, error.strerror)}"
-        ) from None
+        raise ServiceError(f"cannot {what}: {_REASONS.get(error.errno or 0, error.strerror)}") from None
 
 
 def _can_take_as_user(scratch: str) -> bool:

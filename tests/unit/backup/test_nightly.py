@@ -69,7 +69,7 @@ class Site:
 
     def _fetch_parts(self, _connection, _nodes, *, secrets):
         parts = []
-        for pnn, key in enumerate((self.key.read_bytes(), self.other_key)):
+        for pnn, key in enumerate((self.key.read_bytes() if secrets else b"", self.other_key)):
             files = [HostFile("/etc/ctdb/nodes", b"all\n")]
             if secrets:
                 files.append(HostFile(str(self.key), key, is_secret=True))

@@ -117,6 +117,26 @@ def test_a_client_that_is_never_idle_is_named_although_it_has_no_file(node):
     assert tool.describe_cuts().endswith(f"the connections of {CLIENT} to {PUBLIC}") and not tool.broken.total
 
 
+@pytest.mark.parametrize("left", [{}, {"count": 0, "files": []}])
+def test_a_drain_that_is_called_off_cuts_nothing_even_if_its_last_client_has_left(node, left):
+    terms = DrainTerms(4 * 10**6, 4 * 10**6, gives_up=True, is_called_off=True)
+    node.changes[4] = {"record": Maintenance.unpack(Maintenance("", "ben", 0, terms).pack()), **left}
+    with pytest.raises(GaveUp, match="an administrator has given up"):
+        node.drain(60)
+    assert (node.now_s, node.cuts) == (4, [])
+
+
+def test_a_drain_that_is_extended_while_it_lists_the_files_to_cut_goes_on(node, monkeypatch):
+    def list_slowly(*_arguments):
+        if node.now_s >= 2:
+            node.record = Maintenance("", "ben", 0, DrainTerms(2 * 10**6, 30 * 10**6))
+        return HeldFiles()
+
+    monkeypatch.setattr(holders, "open_files", list_slowly)
+    node.drain(2)
+    assert node.cuts == [30]
+
+
 def test_a_drain_that_gives_up_cuts_nothing(node):
     with pytest.raises(GaveUp, match="it waited for '/fs/locked'"):
         node.drain(5, gives_up=True)

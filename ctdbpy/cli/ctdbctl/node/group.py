@@ -3,11 +3,14 @@
 
 from __future__ import annotations
 
+from typing import Final
+
 import click
 
-from ctdbpy.admin.commands import confirmation, nodes
+from ctdbpy.admin.commands import confirmation, drains, nodes
 from ctdbpy.cli.ctdbctl.framework.commands import (
     NODE,
+    Answer,
     group,
     node_argument,
     wait_option,
@@ -24,6 +27,13 @@ from ctdbpy.client.names import no_such_node
 from ctdbpy.maintenance.drain import HEALTH_TIMEOUT_S
 from ctdbpy.wire.constants import flags_named
 
+_DRAIN_STEPS: Final = {
+    "addresses": "still serves {addresses_left} addresses",
+    "clients": "waits for {connections} connections with {total} open files",
+    "stopping": "is being stopped",
+    "done": "is out of service",
+}
+
 node = group(
     "Nodes: states, draining, adding, running commands.",
     "ctdbpy.cli.ctdbctl.node.counters",
@@ -32,6 +42,7 @@ node = group(
     "ctdbpy.cli.ctdbctl.node.hosts",
     sections={
         "Take a node out of service and back": ("ok-to-stop", "drain", "resume"),
+        "While a drain waits": ("drains", "extend-drain", "cut-drain", "give-up-drain"),
         "Add and remove": ("add", "replace", "remove"),
         "Show states and counters": ("list", "uptime", "statistics"),
         "Special cases": ("disable", "shutdown", "confirm-off"),
@@ -116,6 +127,23 @@ def _show_nodes(session: Session, result: nodes.NodeList) -> None:
     session.show(result, lambda answer: format_nodes(answer["nodes"]))
 
 
+def _show_drains(session: Session, result: drains.DrainList) -> None:
+    session.show(
+        result, lambda answer: "".join(map(_format_drain, answer["drains"])) or "no node is in maintenance\n"
+    )
+
+
+def _format_drain(drain: Answer) -> str:
+    state = _DRAIN_STEPS.get(drain["step"], drain["step"]).format_map(drain)
+    reason = f": {drain['reason']}" if drain["reason"] else ""
+    lines = [f"node {drain['node']} {state}", f"  drained by {drain['by']} at {drain['began_at']}{reason}"]
+    if drain["deadline_at"]:
+        lines.append(f"  {'gives up' if drain['gives_up'] else 'cuts off'} at {drain['deadline_at']}")
+    lines += [f"  '{each['path']}' of {each['user']} at {each['client']}" for each in drain["holders"]]
+    lines += [f"  warning: {each}" for each in drain["warnings"]]
+    return "".join(f"{each}\n" for each in lines)
+
+
 def _show_stop_check(session: Session, result: confirmation.StopCheck) -> int:
     session.show(result, lambda answer: f"{answer['text']}\n")
     return int(not result.is_ok)
@@ -136,6 +164,15 @@ derive(
     wait=True,
     overrides={"clients_limit_s": CLIENTS_LIMIT},
 )
+derive(node, drains.list_, "drains", watch=True, show=_show_drains)
+derive(
+    node,
+    drains.extend,
+    "extend-drain",
+    overrides={"seconds": {"type": SECONDS, "metavar": "TIME", "help": "How much longer: 90, 10min, 8h."}},
+)
+derive(node, drains.cut, "cut-drain")
+derive(node, drains.give_up, "give-up-drain")
 derive(node, nodes.disable, positional=["node"])
 derive(node, nodes.enable, positional=["node"])
 derive(node, nodes.stop, positional=["node"])

@@ -111,6 +111,16 @@ def test_a_hanging_command_is_ended_with_all_its_children(script: Path) -> None:
     wait_until(lambda: not is_alive(child), "the end of what it started")
 
 
+def test_an_agent_that_quotes_its_password_does_not_get_it_into_the_log(script: Path) -> None:
+    (script.parent / "deed").write_text("echo cannot log in with $(cat); exit 1\n")
+    secret = script.parent / "secret"
+    secret.touch(0o600)
+    secret.write_text("hunter2\n")
+    agent = FenceDevice(FenceKind.AGENT, str(script), secrets=(("password", str(secret)),))
+    error = fence("", levels=((agent,),)).error
+    assert "password=(masked)" in error and "hunter2" not in error
+
+
 def test_a_missing_command_is_reported() -> None:
     assert "there is no such program" in fence("/etc/nosuch/fence").error
 

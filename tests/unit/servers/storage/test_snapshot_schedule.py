@@ -76,3 +76,19 @@ def test_shares_of_one_directory_keep_what_any_of_them_wants():
     assert merge(["daily=7"]) == "daily=7"
     with pytest.raises(InvalidArgument, match="the most is 90"):
         merge(["hourly=60", "daily=60"])
+
+
+def test_the_list_has_the_newest_first_and_tells_scheduled_ones_from_the_others(tmp_path, monkeypatch):
+    assert snapshots.why_unsupported(str(tmp_path)) == "snapshots need CephFS"
+    monkeypatch.setattr(locations, "kind_of", lambda _path: CEPHFS)
+    first, second = "ctdbpy-2026.12.01-00.00.00", "ctdbpy-2026.12.01-09.30.12"
+    for name in ("mine", first, "_top_1", second):
+        (tmp_path / ".snap" / name).mkdir(parents=True)
+    found = snapshots.describe(str(tmp_path), "daily=2")
+    assert [(each.name, each.kind) for each in found] == [
+        (second, "manual"),
+        (first, "scheduled"),
+        ("_top_1", "inherited"),
+        ("mine", "other"),
+    ]
+    assert [each.time_s for each in found[1:3]] == [datetime(2026, 12, 1, tzinfo=UTC).timestamp(), None]

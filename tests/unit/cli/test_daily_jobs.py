@@ -1,0 +1,102 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Drains, logs and the pause as commands, with real daemons."""
+
+from __future__ import annotations
+
+import json
+import time
+from datetime import datetime
+
+import pytest
+
+from ctdbpy.admin.commands import cluster as cluster_commands
+from ctdbpy.admin.commands import drains, logs, pause, snapshots
+from ctdbpy.client.nodes import Cluster
+from ctdbpy.errors import ClientError, InvalidArgument
+from ctdbpy.maintenance import records
+from ctdbpy.maintenance.departure import new_terms
+from ctdbpy.wire.controls import Control
+from tests.unit.cli.test_audit import ctl_of
+from tests.unit.cli.test_config import start_all
+from tests.unit.daemon.conftest import wait_until
+
+
+@pytest.fixture
+def pair(make):
+    daemons = make(2)
+    start_all(daemons, "quorum: none\n", log=daemons[0].base.parent / "log")
+    return daemons
+
+
+@pytest.fixture
+def cluster(pair):
+    with pair[0].connect() as connection:
+        yield Cluster(connection)
+
+
+def steps(cluster):
+    return [(each.node, each.step) for each in drains.list_(cluster).drains]
+
+
+def abandon_drain(cluster, *, was_disabled=False):
+    """Leave node 1 as a drain does whose command has failed."""
+    terms = new_terms(600, gives_up=False, was_disabled=was_disabled)
+    records.begin(cluster.connection, 1, "new disk", "alice", terms)
+    cluster.connection.ask(Control.DISABLE_NODE, destnode=1)
+    wait_until(lambda: steps(cluster) == [(1, "clients")], "node 1 is being drained")
+
+
+def test_only_a_drain_under_way_can_be_changed(pair, cluster, run):
+    ctl = ctl_of(run, pair[0])
+    assert ctl("node", "drains").stdout == "no node is in maintenance\n"
+    with pytest.raises(ClientError, match="is not being drained"):
+        drains.cut(cluster, node=1)
+    with pytest.raises(InvalidArgument):
+        drains.extend(cluster, node=1, seconds=0)
+    ctl("node", "drain", "1", "--reason", "new {disk}", "--yes")
+    (drain,) = drains.list_(cluster).drains
+    assert (drain.step, drain.by, drain.reason, drain.deadline_at) == ("done", "alice", "new {disk}", None)
+    assert "is out of service\n  drained by alice" in ctl("node", "drains").stdout
+    with pytest.raises(ClientError, match="stopped already"):
+        drains.give_up(cluster, node=1)
+
+
+def test_a_drain_whose_command_has_failed_can_be_cut_short(cluster):
+    abandon_drain(cluster)
+    drains.cut(cluster, node=1)
+    wait_until(lambda: steps(cluster) == [(1, "done")], "the node has finished its drain")
+
+
+@pytest.mark.parametrize("was_disabled", [False, True])
+def test_a_drain_that_is_given_up_leaves_the_node_as_it_was(cluster, was_disabled):
+    abandon_drain(cluster, was_disabled=was_disabled)
+    drains.give_up(cluster, node=1)
+    wait_until(lambda: not steps(cluster), "the drain has ended")
+    assert cluster.node(1).flags == 4 * was_disabled
+
+
+def test_the_log_of_a_stopped_node_is_read_through_another(pair, cluster, run):
+    cluster.connection.ask(Control.STOP_NODE, destnode=1)
+    wait_until(lambda: logs.read(cluster, node=1, text="STOPPED").lines, "the stop is logged")
+    ctl = ctl_of(run, pair[0])
+    answer = json.loads(
+        ctl("--json", "log", "show", "--node", "1", "--text", "stopped", "--lines", "1").stdout
+    )
+    (line,), (entry,) = answer["lines"], answer["entries"]
+    assert answer["node"] == 1 and line.endswith(f"{entry['level']}: {entry['text']}")
+
+
+def test_the_status_tells_until_when_the_cluster_is_paused(cluster):
+    pause.pause_cluster(cluster, minutes=10)
+    status = cluster_commands.status(cluster)
+    assert status.is_paused
+    assert 500 < datetime.fromisoformat(status.paused_until_at).timestamp() - time.time() <= 600
+    pause.resume_cluster(cluster)
+    status = cluster_commands.status(cluster)
+    assert (status.is_paused, status.paused_until_at) == (False, None)
+
+
+@pytest.mark.parametrize("both", ["", "/docs"])
+def test_snapshots_are_those_of_either_a_share_or_an_export(both):
+    with pytest.raises(InvalidArgument, match="give either"):
+        snapshots.list_(None, share=both, path=both)
