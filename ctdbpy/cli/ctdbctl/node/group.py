@@ -134,7 +134,7 @@ def _show_drains(session: Session, result: drains.DrainList) -> None:
 
 
 def _format_drain(drain: Answer) -> str:
-    state = _DRAIN_STEPS.get(drain["step"], drain["step"]).format_map(drain)
+    state = _DRAIN_STEPS.get(drain["step"], "{step}").format_map(drain)
     reason = f": {drain['reason']}" if drain["reason"] else ""
     lines = [f"node {drain['node']} {state}", f"  drained by {drain['by']} at {drain['began_at']}{reason}"]
     if drain["deadline_at"]:
