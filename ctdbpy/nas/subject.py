@@ -133,6 +133,9 @@ LIST_REVISIONS: Final = Action("inspection.revisions", lambda: inspection.list_r
 LIST_LUNS: Final = Action(
     "inspection.luns", lambda: inspection.list_luns, script="70.iscsi", needs_trust=False
 )
+KNOWS_PERSISTENT_HANDLES: Final = Action(
+    "continuous.knows_persistent", lambda: continuous.knows_persistent, script="50.samba", needs_trust=False
+)
 CHECK_NODE: Final = Action("inspection.check", lambda: inspection.check, script="50.samba", needs_trust=False)
 LIST_DIRECTORIES: Final = Action("inspection.directories", lambda: inspection.list_directories)
 LIST_GROUPS: Final = Action("inspection.groups", lambda: inspection.list_groups, script="50.samba")

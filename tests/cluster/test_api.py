@@ -53,6 +53,7 @@ NEED_SAMBA = [
     "Shares.List",
     "Shares.Set",
     "Shares.Continuous",
+    "Shares.HandleSupport",
     "Shares.Snapshot",
     "Shares.FileIds",
     "Shares.Grant",

@@ -190,3 +190,5 @@ def test_durable_handles_carry_a_lock_through_a_move_only_after_share_continuous
     )
     bed.ctl("share set kept --no-write-through")
     assert "durable, write-through" not in bed.ctl("share list")
+    bed.ctl("share continuous kept --off")
+    assert "durable" not in bed.ctl("share list") and not reclaims_lock("off")

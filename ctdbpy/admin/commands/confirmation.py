@@ -102,6 +102,9 @@ def build_question(run: Callable[..., Any], command: Command, arguments: Mapping
     text = definition.confirmation.format_map(
         {**arguments, "node": "this node" if pnn is None else f"node {pnn}"}
     )
+    if definition.question is not None:
+        with suppress(ClientError):  # The API may be that of an older release.
+            text = definition.question(run, arguments)
     warning = _warning(partial(run, ok_to_stop), command, pnn, str(arguments.get("address", "")))
     if warning:
         # The second clause describes the usual outcome, which does not apply.

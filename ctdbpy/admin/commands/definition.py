@@ -54,6 +54,7 @@ class Definition:
     secrets: tuple[str, ...]
     impact: str
     names_holders: bool
+    question: Callable[[Callable[..., Any], Mapping[str, Any]], str] | None = None
 
 
 #: The commands of the modules that have been imported so far. `table` imports all of them.
@@ -65,6 +66,7 @@ def command(
     role: Role,
     *,
     confirm: str | None = None,
+    question: Callable[[Callable[..., Any], Mapping[str, Any]], str] | None = None,
     impact: str = "",
     names_holders: bool = False,
     read_only: bool = False,
@@ -77,6 +79,8 @@ def command(
         service: Its gRPC service.
         role: The role that a remote caller needs.
         confirm: The consequence that a user has to confirm, as a format string over the arguments.
+        question: Returns a more exact text than `confirm`, which stands in if this raises ClientError. It
+            gets a function that runs a command, and the arguments.
         impact: The action of `ok_to_stop` that it amounts to. Its question then warns if service would end.
         names_holders: Its question also names the SMB locks and writers on its node.
         read_only: It changes nothing although it needs more than VIEW. So it is not audited, has no request
@@ -90,7 +94,7 @@ def command(
         name = method or function.__name__.title().replace("_", "")
         is_change = role is not Role.VIEW and not read_only
         DEFINITIONS[function] = Definition(
-            service, name, role, is_change, confirm, secrets, impact, names_holders
+            service, name, role, is_change, confirm, secrets, impact, names_holders, question
         )
         return function
 

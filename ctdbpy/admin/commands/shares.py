@@ -14,6 +14,7 @@ from ctdbpy.admin.commands.access import describe_dry_run
 from ctdbpy.admin.commands.answers import Answer, Done
 from ctdbpy.admin.commands.clients import ConnectedClient
 from ctdbpy.admin.commands.definition import Role, command
+from ctdbpy.admin.commands.handles import continuous_question
 from ctdbpy.admin.commands.serving import find_serving_node, stale_warnings
 from ctdbpy.admin.nas import share_rename, walks
 from ctdbpy.admin.nas.change import (
@@ -63,7 +64,7 @@ from ctdbpy.servers.domain.subject import READ_MEMBERSHIP
 from ctdbpy.servers.facts.directories import normalize
 from ctdbpy.servers.facts.file_ids import ALGORITHMS, PARAMETER
 from ctdbpy.servers.facts.locations import direct_module
-from ctdbpy.servers.smb.smb_conf import SYNCED_WRITES, split_list
+from ctdbpy.servers.smb.smb_conf import DURABLE, SYNCED_WRITES, split_list
 from ctdbpy.servers.smb.subject import INSPECT_SAMBA, LIST_SHARES
 from ctdbpy.servers.storage import snapshot_schedule
 from ctdbpy.servers.storage.acls import Access
@@ -712,7 +713,13 @@ def groups(cluster: Cluster, *, part: str = "") -> Choices:
     return Choices(tuple(found))
 
 
-@command("Shares", Role.ADMINISTER)
+@command(
+    "Shares",
+    Role.ADMINISTER,
+    confirm="'{share}' gets or loses durable handles, which hide its locks from programs on the nodes. With "
+    "Samba 4.25, smbd restarts for the first continuous share, which ends all SMB connections",
+    question=continuous_question,
+)
 def continuous(cluster: Cluster, *, share: str, off: bool = False, durable: bool = False) -> HandlesSet:
     """Make a share continuously available: its open files and locks survive the loss of a node.
 
@@ -720,7 +727,7 @@ def continuous(cluster: Cluster, *, share: str, off: bool = False, durable: bool
     durable handles, which survive a drain.
 
     Args:
-        off: Grant no persistent handles on it any more, and stop syncing.
+        off: Grant no persistent or durable handles on it any more, and stop syncing.
         durable: Only durable handles, with any Samba. They carry locks through a planned move, but not
             through the loss of a node. smbd is not restarted, and writes are not synced.
     """
@@ -729,12 +736,22 @@ def continuous(cluster: Cluster, *, share: str, off: bool = False, durable: bool
 
     def edit(current: Current) -> Changes:
         names = [each for each in current.sections if each.casefold() == share.casefold()]
-        return put(Continuous(names[0] if names else share, is_on=not off, durable=durable))
+        changes = put(Continuous(names[0] if names else share, is_on=not off, durable=durable))
+        managed = current.document.get(Share, share)
+        if off and managed and managed.options and DURABLE in managed.options:
+            # The option would say the opposite, and the share would count as changed by hand.
+            options = {name: value for name, value in managed.options.items() if name != DURABLE}
+            if managed.key not in current.changed_by_hand:
+                changes |= put(replace(managed, options=options))
+        return changes
 
     outcome = change(cluster, edit, with_shares=True)
     outcome.require_success(f"cannot change {share!r}")
     if off:
-        text = f"new connections to {share!r} get no persistent handles"
+        kinds = "persistent or durable" if outcome.handles == "persistent" else "durable"
+        text = f"new connections to {share!r} get no {kinds} handles"
+        if (managed := outcome.before.get(Share, share)) and managed.time_machine:
+            outcome.warnings.append("Samba still grants durable handles on a share for Time Machine")
     elif outcome.handles == "persistent":
         text = f"{share!r} is continuously available for new connections"
     elif durable:

@@ -21,6 +21,7 @@ from ctdbpy.admin.commands import drains as _drains
 from ctdbpy.admin.commands import exports as _exports
 from ctdbpy.admin.commands import fences as _fences
 from ctdbpy.admin.commands import forwarded as _forwarded
+from ctdbpy.admin.commands import handles as _handles
 from ctdbpy.admin.commands import holders as _holders
 from ctdbpy.admin.commands import logs as _logs
 from ctdbpy.admin.commands import luns as _luns
@@ -43,6 +44,7 @@ class SharesService(Service[C]):
     """SMB shares: list, add, change and remove them on all nodes."""
 
     access = Method(_access.access)
+    handle_support = Method(_handles.handle_support)
     list = Method(_shares.list_)
     show = Method(_shares.show)
     options = Method(_shares.options)

@@ -13,7 +13,7 @@ from ctdbpy.admin.commands import access, shares, snapshots
 from ctdbpy.cli.ctdbctl.clients import format_connections
 from ctdbpy.cli.ctdbctl.framework.access_changes import format_route
 from ctdbpy.cli.ctdbctl.framework.commands import Answer, group, yes_option
-from ctdbpy.cli.ctdbctl.framework.derived import derive
+from ctdbpy.cli.ctdbctl.framework.derived import confirm, derive
 from ctdbpy.cli.ctdbctl.framework.remote import supports_api
 from ctdbpy.cli.ctdbctl.framework.secrets import password_option, read_password
 from ctdbpy.cli.ctdbctl.framework.session import Session, print_note, terminal_width
@@ -213,7 +213,9 @@ derive(share, shares.undo_setup)
 @share.command("continuous")
 @supports_api
 @click.argument("name", metavar="SHARE")
-@click.option("--off", is_flag=True, help="Grant no persistent handles on it any more, and stop syncing.")
+@click.option(
+    "--off", is_flag=True, help="Grant no persistent or durable handles any more, and stop syncing."
+)
 @click.option(
     "--durable",
     is_flag=True,
@@ -227,13 +229,9 @@ def continuous(session: Session, name: str, off: bool, durable: bool) -> None:
 
     That needs Samba 4.25. With an older one the share gets durable handles, which survive a drain.
     """
-    consequence = f"Programs on the nodes will no longer see the locks of {name!r}"
-    if not durable:
-        consequence += (
-            ". With Samba 4.25, smbd restarts for the first such share, which ends all SMB connections"
-        )
+    # Scripts turn it off without --yes.
     if not off:
-        session.confirm(consequence)
+        confirm(session, shares.continuous, share=name, durable=durable)
     session.show_result(session.run(shares.continuous, share=name, off=off, durable=durable))
 
 

@@ -41,6 +41,7 @@ from ctdbpy.servers.smb.installation import main_file
 from ctdbpy.servers.smb.smb_conf import (
     CONTINUOUS,
     CONTINUOUS_SHARE,
+    DURABLE,
     DURABLE_SHARE,
     EXCLUDES_DURABLE_HANDLES,
     PERSISTENT,
@@ -60,6 +61,11 @@ _Sections = Mapping[str, Mapping[str, str]]
 def run(node: Node, _event: Event) -> None:
     """Handle the event `check`. Raises ServiceError on failure."""
     _check_configuration(node)
+
+
+def knows_persistent(node: Node) -> bool:
+    """Whether this node's Samba has persistent handles. Raises CheckError."""
+    return PERSISTENT in _read(node).sections["global"]
 
 
 def check(node: Node, name: str, *, is_on: bool, durable: bool = False) -> str:
@@ -104,13 +110,13 @@ def _plan(
 ) -> tuple[str, _Sections]:
     """The kind of handles, and the settings that they need. Raises ServiceError if there can be none."""
     share = _find_share(configuration, name)
-    knows_persistent = PERSISTENT in configuration.sections["global"]
-    is_persistent = knows_persistent and not durable
+    has_persistent = PERSISTENT in configuration.sections["global"]
+    is_persistent = has_persistent and not durable
     kind = PERSISTENT_KIND if is_persistent else "durable"
-    not_persistent = {CONTINUOUS: "no"} if knows_persistent else {}
+    not_persistent = {CONTINUOUS: "no"} if has_persistent else {}
     if not is_on:
         # The other settings stay: they change how smbd keeps the locks that clients hold at this moment.
-        return kind, {share: not_persistent} if not_persistent else {}
+        return kind, {share: not_persistent | {DURABLE: "no"}}
     if configuration.has_local_open_ids:
         raise ServiceError(EXCLUDES_DURABLE_HANDLES)
     conflict = _nfs_conflict(node, configuration, share)

@@ -26,6 +26,7 @@ MANAGED: Final = "ctdbpy:managed"
 SID_NAMES: Final = "ctdbpy:names"
 CONTINUOUS: Final = "continuous availability"
 PERSISTENT: Final = "persistent handles"
+DURABLE: Final = "durable handles"
 CLUSTERED_OPEN_IDS: Final = "ctdb:smbxsrv_open_global.tdb"
 #: With "yes", a listing fetches the record of each file, for the write time of those that are open.
 SEARCH_ASKS: Final = "smbd search ask sharemode"
@@ -37,7 +38,7 @@ PREVIOUS: Final = "ctdbpy:previous "
 UNSET: Final = "unset"
 #: smbd grants no durable or persistent handle on a share whose state the kernel has, too.
 DURABLE_SHARE: Final = {
-    "durable handles": "yes",
+    DURABLE: "yes",
     "kernel oplocks": "no",
     "kernel share modes": "no",
     "posix locking": "no",

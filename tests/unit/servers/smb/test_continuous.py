@@ -7,6 +7,9 @@ import shutil
 
 import pytest
 
+from ctdbpy.admin.commands import shares
+from ctdbpy.admin.commands.confirmation import build_question
+from ctdbpy.admin.commands.handles import HandleSupport
 from ctdbpy.errors import ServiceError
 from ctdbpy.nas.hosts.continuous import change, check
 from ctdbpy.runtime.node import Node
@@ -66,6 +69,26 @@ def test_a_share_and_a_global_setting_may_be_added_behind_the_include(stage):
     assert not refusal(stage, change, "later")
     shown = (stage.state / "samba/smb.conf").read_text()
     assert "workgroup = LATER" in shown and "available = No" not in shown
+
+
+@pytest.mark.programs("testparm")
+def test_durable_handles_can_be_turned_off_and_on_again(stage):
+    node = Node.from_environment(stage.environ | {"CTDB_SERVICE_MANAGER": "systemd"})
+    for is_on in (True, False, True):
+        assert change(node, "machines", is_on=is_on, durable=is_on)[1]
+        section = (stage.state / "samba/smb.conf").read_text().partition("[Machines]")[2]
+        assert ("durable handles = No" in section) != is_on
+
+
+@pytest.mark.parametrize("has_persistent", [False, True])
+def test_the_question_promises_only_what_this_samba_can_do(has_persistent):
+    def ask(**arguments):
+        support = HandleSupport(has_persistent)
+        return build_question(lambda _command: support, shares.continuous, {"share": "db", **arguments}).text
+
+    assert ("will survive the loss of a node" in ask()) == ("smbd restarts" in ask()) == has_persistent
+    assert ("loss of a node" in ask(off=True)) == has_persistent
+    assert "not the loss of a node" in ask(durable=True)
 
 
 def test_settings_without_effect_are_undone(stage):
