@@ -20,6 +20,7 @@ from typing import Final
 
 from ctdbpy.admin.commands.definition import Role
 from ctdbpy.admin.logins.issuer import get_or_create_ca, hash_token
+from ctdbpy.admin.logins.logouts import Logout, Logouts, parse_logouts, store_logouts
 from ctdbpy.admin.logins.replica import Replica, update_replica
 from ctdbpy.admin.remote.channels import READY_TIMEOUT_S
 from ctdbpy.api.admission import Peer
@@ -47,6 +48,8 @@ _STALE_S: Final = 10.0
 #: A caller waits this long for a reload, and is then checked against the cached logins.
 _RELOAD_WAIT_S: Final = 5.0
 _DAEMON_TIMEOUT_S: Final = 10.0
+#: A browser waits this long for the commit of its logout, which is retried at this interval.
+_LOGOUT_WAIT_S: Final = 5.0
 
 
 class Unauthenticated(ClientError):
@@ -96,6 +99,10 @@ class Authenticator:
         #: When the last reload without an error began.
         self._answered_s = float("-inf")
         self._last_error = ""
+        self._logouts = Logouts()
+        #: The logouts of this node that are not committed yet.
+        self._unstored = Logouts()
+        self._storing: asyncio.Task[None] | None = None
 
     async def authorize(
         self, peer: str, metadata: Callable[[], Iterable[tuple[str, object]] | None], role: Role, what: str
@@ -173,6 +180,38 @@ class Authenticator:
         name = login.name if login else self._revoked_names.get(login_id, "unknown caller")
         self.refusals.add(f"{name} at {address}: refused: {why}")
         return Unauthenticated(why)
+
+    # -- logouts --------------------------------------------------------------------------------------
+
+    def is_logged_out(self, logout: Logout) -> bool:
+        """Whether the cached records have this logout."""
+        return logout in self._logouts
+
+    async def log_out(self, logout: Logout) -> bool:
+        """Tell all nodes of a logout. Returns False if that cannot be committed now; it is then retried."""
+        self._unstored = self._unstored.adding([logout], time.time())
+        if self._storing is None or self._storing.done():
+            self._storing = spawn("logouts", self._store_logouts())
+        done, _pending = await asyncio.wait([self._storing], timeout=_LOGOUT_WAIT_S)
+        return bool(done)
+
+    async def _store_logouts(self) -> None:
+        def store(logouts: Logouts) -> None:
+            with Connection(self._socket, timeout_s=_DAEMON_TIMEOUT_S) as connection:
+                store_logouts(Cluster(connection), logouts, time.time())
+
+        has_warned = False
+        while logouts := self._unstored.adding((), time.time()):
+            try:
+                # In the same thread as reloads, for the reason in `cluster_ca`.
+                await asyncio.get_running_loop().run_in_executor(self._thread, store, logouts)
+            except CtdbpyError as error:
+                if not has_warned:
+                    log.warning("cannot tell the other nodes of a logout, retrying: %s", error)
+                has_warned = True
+                await asyncio.sleep(_LOGOUT_WAIT_S)
+            else:
+                self._unstored = Logouts(set(self._unstored) - set(logouts))
 
     # -- the replica ----------------------------------------------------------------------------------
 
@@ -255,6 +294,8 @@ class Authenticator:
             replica, logins, self._last_error = Replica(self._replica.records), self._logins, str(error)
         if self._replica.records:
             self._audit_changes(logins)
+        if replica.records is not self._replica.records:
+            self._logouts = parse_logouts(replica.records)
         self._replica, self._logins, self._loaded_s = replica, logins, started_s
         if replica.is_current:
             self._current_s = started_s

@@ -25,6 +25,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from ctdbpy.admin.commands import addresses, domain
 from ctdbpy.admin.commands.definition import Role
+from ctdbpy.admin.logins.login_links import check_name
 from ctdbpy.admin.logins.replica import Replica, update_replica
 from ctdbpy.admin.remote.channels import SERVER_NAME
 from ctdbpy.admin.remote.credentials import Credentials
@@ -103,8 +104,7 @@ def create_login(
     cluster: Cluster, name: str, role: Role, days: int, *, with_token: bool
 ) -> tuple[Login, Credentials]:
     """A login and its credentials, which count only after `store_login`. Raises ClientError."""
-    if not name or not name.isprintable() or "/" in name or len(name) > 64:
-        raise ClientError(f"cannot grant a role to {name!r}: use up to 64 printable characters, without '/'")
+    check_name(name)
     signer = get_or_create_ca(cluster)
     now = datetime.now(UTC)
     expires = now + timedelta(days=days)

@@ -25,11 +25,18 @@ LINK_LIFETIME_S: Final = 600.0
 _DIRECTORY: Final = "page.links"
 
 
+def check_name(name: str) -> None:
+    """Raise ClientError unless a login can have this name."""
+    if not name.strip() or not name.isprintable() or "/" in name or len(name) > 64:
+        raise ClientError(f"cannot grant a role to {name!r}: use up to 64 printable characters, without '/'")
+
+
 def make_link(run: Path, name: str, role: str) -> str:
     """Make a link, and return its token. Raises ClientError.
 
     run: The directory of the daemon's socket. role: view, operate or administer.
     """
+    check_name(name)
     token = secrets.token_urlsafe(32)
     directory = run / _DIRECTORY
     try:

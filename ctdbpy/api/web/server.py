@@ -118,7 +118,9 @@ class WebServer:
         self._validate_token = check
         self._sessions = Sessions()
         if authenticator is not None:
-            self._sessions = Sessions(authenticator.session_secret, authenticator.is_valid)
+            self._sessions = Sessions(
+                authenticator.session_secret, authenticator.is_valid, authenticator.is_logged_out
+            )
         #: Only this process knows its tasks, so a browser has to notice when another one answers.
         self._server_id = secrets.token_hex(8)
         self._live = LiveFeed(commands)
@@ -241,8 +243,13 @@ class WebServer:
         return self._authenticator.peers.get(name[1:].decode()) if name and self._authenticator else None
 
     async def _log_out(self, request: web.Request) -> web.Response:
-        self._sessions.end(self._session(request))
-        response = web.json_response({})
+        session = self._session(request)
+        self._sessions.end(session, time.time())
+        answer = {}
+        is_shared = bool(session.user.login_id)
+        if is_shared and self._authenticator and not await self._authenticator.log_out(session.logout):
+            answer["warning"] = "The other nodes learn of this logout only when this node serves again."
+        response = web.json_response(answer)
         response.del_cookie(_cookie_name(request))
         return response
 

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from ctdbpy.admin.logins.login_links import LINK_LIFETIME_S, make_link
+from ctdbpy.admin.logins.login_links import LINK_LIFETIME_S, check_name, make_link
 from ctdbpy.cli.ctdbctl.framework.commands import CtlCommand, yes_option
 from ctdbpy.cli.ctdbctl.framework.session import Session, print_note
 from ctdbpy.client.tasks import until_one_ends
@@ -50,6 +50,7 @@ _POLL_INTERVAL_S: Final = 0.5
     show_default=True,
     help="What the browser may do: read, also take nodes out of service and back, or everything.",
 )
+@click.option("--name", help="Who logs in, for the audit trail. By default, it is named after your user.")
 @click.option(
     "--port",
     type=click.IntRange(1, 65535),
@@ -60,7 +61,9 @@ _POLL_INTERVAL_S: Final = 0.5
 )
 @yes_option
 @click.pass_obj
-def page(session: Session, opens: bool, closes: bool, role: str, port: int | None, here: bool) -> None:
+def page(
+    session: Session, opens: bool, closes: bool, role: str, name: str | None, port: int | None, here: bool
+) -> None:
     """Log in to the web UI, or open it to the network.
 
     Without --open, this opens no port. It prints a link that works once, within ten minutes, through an ssh
@@ -68,18 +71,22 @@ def page(session: Session, opens: bool, closes: bool, role: str, port: int | Non
     """
     if opens + closes + here > 1:
         raise click.UsageError("give only one of --open, --close and --here")
+    if name is not None:
+        if closes:
+            raise click.UsageError("--close ends all logins of --open; 'ctdbctl api revoke NAME' ends one")
+        check_name(name := name.strip())
     if opens:
-        _open(session, role, port)
+        _open(session, name or f"page-{_user_name()}", role, port)
     elif closes:
         _close(session)
     else:
-        _print_link(session, role, port or PORT, here)
+        _print_link(session, name or _user_name(), role, port or PORT, here)
 
 
 # -- the port on the network --------------------------------------------------------------------------
 
 
-def _open(session: Session, role: str, port: int | None) -> None:
+def _open(session: Session, name: str, role: str, port: int | None) -> None:
     # Imported here because they load the cryptography, which a link does not need.
     from ctdbpy.admin.commands.definition import Role
     from ctdbpy.admin.logins import network_port
@@ -94,7 +101,6 @@ def _open(session: Session, role: str, port: int | None) -> None:
                 f"the CA for browsers cannot sign for {opening.hosts[0]}, so it will be replaced, "
                 "and they have to import the new one"
             )
-        name = f"page-{_user_name()}"
         opened = network_port.open_port(cluster, opening, name, Role[role.upper()], port)
         audit(f"opened port {opened.port}, and granted role {role} to '{name}' until {opened.login.ends_at}")
         results = network_port.wait_until_open(cluster, opened.port)
@@ -159,11 +165,11 @@ def _user_name() -> str:
 # -- a link through a tunnel --------------------------------------------------------------------------
 
 
-def _print_link(session: Session, role: str, port: int, here: bool) -> None:
+def _print_link(session: Session, name: str, role: str, port: int, here: bool) -> None:
     run_dir = Path(session.socket).parent
     path = run_dir / PAGE_SOCKET
     _wait_for_socket(path)
-    token = make_link(run_dir, _user_name(), role)
+    token = make_link(run_dir, name, role)
     if here:
         asyncio.run(_forward_local_port(session, path, token))
         return

@@ -16,6 +16,7 @@ from ctdbpy.wire.records import SEQNUM_KEY
 DATABASE: Final = "ctdbpy_api.tdb"
 LOGIN_PREFIX: Final = b"grant/"
 PORT_KEY: Final = b"port"
+LOGOUTS_KEY: Final = b"logouts"
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,10 +50,10 @@ def read_local_copy(connection: Connection) -> dict[bytes, bytes]:
 
 
 def export_logins(node: Node) -> dict[str, str]:
-    """The logins, the port's setting and the sequence number, in hexadecimal. They contain no secret."""
+    """The logins, logouts, port's setting and sequence number, in hexadecimal. They contain no secret."""
     with node.connect() as connection:
         return {
             key.hex(): value.hex()
             for key, value in read_local_copy(connection).items()
-            if key in (SEQNUM_KEY, PORT_KEY) or key.startswith(LOGIN_PREFIX)
+            if key in (SEQNUM_KEY, PORT_KEY, LOGOUTS_KEY) or key.startswith(LOGIN_PREFIX)
         }

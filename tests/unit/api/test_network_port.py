@@ -3,9 +3,11 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import socket
 import ssl
+import time
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from types import SimpleNamespace
@@ -15,8 +17,10 @@ import pytest
 from ctdbpy.admin.commands.addresses import Address, AddressList
 from ctdbpy.admin.logins import issuer, network_port
 from ctdbpy.admin.logins.replica import Replica
+from ctdbpy.api.authorization import Authenticator
 from ctdbpy.api.network_port import NO_DAEMON_LIMIT_S, wanted_port
 from ctdbpy.api.web.server import KEY_HEADER
+from ctdbpy.api.web.sessions import Sessions
 from ctdbpy.cli.ctdbctl.program import main
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.errors import ServiceError
@@ -230,3 +234,31 @@ def test_a_single_servers_page_shows_nothing_of_a_cluster(tmp_path):
         see(browser, "#page", "Server", "Event scripts")
         text = browser.value("document.body.innerText")
     assert [words for words in CLUSTER_WORDS if words in text] == []
+
+
+@pytest.mark.release
+def test_a_login_has_a_persons_name_and_its_logout_is_stored_for_all_nodes(tmp_path, page):
+    with running_api(tmp_path, listens_at_once=False) as api:
+        login = page(api, f"--open --port {api.port} --name Änna")
+        ca = browser_ca(api)
+
+        def log_in():
+            _status, answer, cookie = post(api, ca, "/login", json.dumps({"token": login["token"]}))
+            return {KEY_HEADER: answer["key"], "Cookie": cookie}
+
+        left, other = log_in(), log_in()
+        assert "Änna (administer)" in api.audit_log.read_text()
+        assert post(api, ca, "/logout", "{}", **left)[:2] == (200, {})
+        assert [post(api, ca, "/verdict", "{}", **each)[0] for each in (left, other)] == [401, 200]
+
+        # A server that starts, here or on another node, has only the database.
+        async def accepted():
+            authenticator = Authenticator(str(api.daemon.socket))
+            await authenticator.refresh()
+            sessions = Sessions(
+                authenticator.session_secret, authenticator.is_valid, authenticator.is_logged_out
+            )
+            secrets = [(each["Cookie"].partition("=")[2], each[KEY_HEADER]) for each in (left, other)]
+            return [sessions.find(*each, time.time()) is not None for each in secrets]
+
+        assert asyncio.run(accepted()) == [False, True]

@@ -12,8 +12,10 @@ import pytest
 
 from ctdbpy.admin.commands.definition import Role
 from ctdbpy.admin.logins.login_links import LINK_LIFETIME_S, make_link, redeem_link
+from ctdbpy.admin.logins.logouts import LOGOUTS_MAX, Logouts, parse_logouts
 from ctdbpy.api.web.sessions import SESSION_LIFETIME_S, Sessions, WebUser
 from ctdbpy.errors import ClientError
+from ctdbpy.servers.api.api_database import LOGOUTS_KEY
 
 LINK = WebUser("root", Role.OPERATE)
 GRANT = WebUser("änna", Role.VIEW, "mark")
@@ -47,7 +49,7 @@ def test_a_session_ends_by_time_by_logout_and_with_its_grant() -> None:
     assert sessions.find(old.cookie, old.key, SESSION_LIFETIME_S - 1) == old
     assert sessions.find(old.cookie, old.key, SESSION_LIFETIME_S) is None
     left = sessions.create(GRANT, 0)
-    sessions.end(left)
+    sessions.end(left, 0)
     assert sessions.find(left.cookie, left.key, 0) is None
     revoked = sessions.create(GRANT, 0)
     assert sessions.find(revoked.cookie, revoked.key, 0) == revoked
@@ -88,3 +90,27 @@ def test_a_link_works_once_and_for_ten_minutes(tmp_path: Path) -> None:
 def test_a_link_needs_a_directory_that_can_be_written(tmp_path: Path) -> None:
     with pytest.raises(ClientError, match="cannot make a link to the web UI"):
         make_link(tmp_path / "missing", "anna", "view")
+
+
+@pytest.mark.parametrize("name", ["", " ", "a/b", "a\nb", "x" * 65])
+def test_a_link_needs_a_name_that_can_be_shown(tmp_path: Path, name: str) -> None:
+    with pytest.raises(ClientError, match="printable characters"):
+        make_link(tmp_path, name, "view")
+
+
+def test_a_stored_logout_ends_only_its_session_and_expires_with_it() -> None:
+    left, other = node().create(GRANT, 0), node().create(GRANT, 0)
+    stored = Logouts([left.logout]).encode()
+    assert left.key.encode() not in stored
+    logouts = parse_logouts({LOGOUTS_KEY: stored})
+    peer = Sessions(lambda: b"cluster", lambda _login: True, logouts.__contains__)
+    assert peer.find(left.cookie, left.key, 1) is None
+    assert peer.find(other.cookie, other.key, 1) == other
+    assert logouts.adding((), SESSION_LIFETIME_S - 1) and not logouts.adding((), SESSION_LIFETIME_S)
+
+
+def test_many_logouts_bring_no_session_back_and_end_none_of_another_login() -> None:
+    ended = [node().create(GRANT, second).logout for second in range(2 * LOGOUTS_MAX)]
+    logouts = Logouts(ended)
+    assert len(list(logouts)) == LOGOUTS_MAX and all(each in logouts for each in ended)
+    assert node().create(replace(GRANT, login_id="other"), 0).logout not in logouts
