@@ -205,7 +205,7 @@ def connections(cluster: Cluster, *, address: str, port: int = 0, node: int | No
 # -- changes ------------------------------------------------------------------------------------------
 
 
-@command("Addresses", Role.OPERATE)
+@command("Addresses", Role.OPERATE, audit=("address/{address}", "moved"))
 def move(cluster: Cluster, *, address: str, node: int, now: bool = False) -> Done:
     """Move an address to a node. Its SMB clients stay on their node, and keep their locks and open files.
 
@@ -268,7 +268,7 @@ def _warn_first(cluster: Cluster, warning: str | None) -> str | None:
     return warning
 
 
-@command("Addresses", Role.ADMINISTER)
+@command("Addresses", Role.ADMINISTER, audit=("address/{network}", "added"))
 def add(
     cluster: Cluster, *, network: str, interface: str, node: int | None = None, wait: bool = True
 ) -> Done:
@@ -286,7 +286,13 @@ def add(
     return Done(f"{address} is added to node {pnn} {_TEMPORARY}", pnn)
 
 
-@command("Addresses", Role.ADMINISTER, confirm="{address} can no longer be on {node}", impact="disable")
+@command(
+    "Addresses",
+    Role.ADMINISTER,
+    confirm="{address} can no longer be on {node}",
+    impact="disable",
+    audit=("address/{address}", "removed"),
+)
 def delete(cluster: Cluster, *, address: str, node: int | None = None, wait: bool = True) -> Done:
     """Delete an address from a node until its daemon restarts, and redistribute the addresses."""
     ip = addresses.parse_address(address)
@@ -299,7 +305,7 @@ def delete(cluster: Cluster, *, address: str, node: int | None = None, wait: boo
     return Done(f"{ip} is deleted from node {pnn} {_TEMPORARY}", pnn, warning=warning)
 
 
-@command("Addresses", Role.ADMINISTER)
+@command("Addresses", Role.ADMINISTER, audit=("addresses/all", "reloaded"))
 def reload(cluster: Cluster, *, nodes: tuple[int, ...] = ()) -> Done:
     """Reload the public addresses of nodes (all by default), and redistribute the addresses."""
     active_pnns = active(cluster.nodes())
@@ -317,7 +323,7 @@ def _served(cluster: Cluster) -> set[str]:
     return {each.address for each in list_(cluster).addresses if each.confirmed}
 
 
-@command("Addresses", Role.OPERATE)
+@command("Addresses", Role.OPERATE, audit=("addresses/all", "distributed"))
 def distribute(cluster: Cluster, *, now: bool = False) -> Done:
     """Redistribute the public addresses, and wait for the takeover run to finish.
 
@@ -417,7 +423,7 @@ def _fail_back_now(cluster: Cluster) -> tuple[holders.HeldFiles, str | None]:
     return broken, None if is_announced and broken.holders == expected.holders else holders.describe(broken)
 
 
-@command("Addresses", Role.ADMINISTER)
+@command("Addresses", Role.ADMINISTER, audit=("interface/{interface}", "marked"))
 def link_state(cluster: Cluster, *, interface: str, state: str, node: int | None = None) -> Done:
     """Mark an interface as `up` or `down`, until an event script reports its state."""
     if state not in ("up", "down"):

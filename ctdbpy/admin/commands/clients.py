@@ -324,7 +324,12 @@ def plan_close(
     return ClosePlan(question, path, tuple(row["handle"] for row in rows))
 
 
-@command("Clients", Role.OPERATE, confirm="'{path}' will be closed: unsaved changes and locks are lost")
+@command(
+    "Clients",
+    Role.OPERATE,
+    confirm="'{path}' will be closed: unsaved changes and locks are lost",
+    audit=("file/{path}", "closed"),
+)
 def close(
     cluster: Cluster, *, path: str, client: str = "", user: str = "", handles: tuple[str, ...] = ()
 ) -> Done:
@@ -360,6 +365,7 @@ def close(
     "Clients",
     Role.OPERATE,
     confirm="{client} will lose all its NFS locks; if it still runs, it may go on writing without them",
+    audit=("NFS locks/{client}", "freed"),
 )
 def free_locks(cluster: Cluster, *, client: str) -> Done:
     """Free all NFS locks of a client that is dead.

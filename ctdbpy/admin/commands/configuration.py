@@ -241,7 +241,7 @@ def _describe_tunable(name: str, value: int) -> Tunable:
     return Tunable(name, value, spec.default, spec.unit, spec.meaning)
 
 
-@command("Configuration", Role.ADMINISTER)
+@command("Configuration", Role.ADMINISTER, audit=("tunable/{tunable}", "set"))
 def set_tunable(cluster: Cluster, *, tunable: str, value: str, node: int | None = None) -> TunableSet:
     """Set a tunable on a node until its daemon restarts.
 
@@ -310,7 +310,7 @@ def log_level(cluster: Cluster, *, node: int | None = None) -> LogLevel:
     return LogLevel(pnn, name)
 
 
-@command("Configuration", Role.ADMINISTER)
+@command("Configuration", Role.ADMINISTER, audit=("log level/{level}", "set"))
 def set_log_level(cluster: Cluster, *, level: str, node: int | None = None) -> Done:
     """Set the log level of a node's daemon until it restarts."""
     pnn = resolve_node(cluster.connection, node)

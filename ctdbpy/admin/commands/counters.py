@@ -145,7 +145,7 @@ def statistics(cluster: Cluster, *, node: int | None = None) -> Counted:
     return Counted(pnn, tuple(flatten_counters(cluster.connection.ask(Control.STATISTICS, destnode=pnn))))
 
 
-@command("Nodes", Role.OPERATE, confirm="the counts so far are lost")
+@command("Nodes", Role.OPERATE, confirm="the counts so far are lost", audit=("counters/daemon", "reset"))
 def statistics_reset(cluster: Cluster, *, node: int | None = None) -> Done:
     """Reset a node's counters, including hot keys."""
     pnn = resolve_node(cluster.connection, node)

@@ -84,7 +84,7 @@ def process(cluster: Cluster, *, process: int, srvid: int = 0, node: int | None 
     return ClientProcess(pnn, process, reply.status == 0)
 
 
-@command("Nodes", Role.ADMINISTER)
+@command("Nodes", Role.ADMINISTER, audit=("nodes/all", "reloaded"))
 def reload(cluster: Cluster, *, dry_run: bool = False) -> Reloaded:
     """Reload the nodes file on all nodes, after checking that it is the same everywhere.
 

@@ -300,7 +300,9 @@ def put(cluster: Cluster, *, database: str, records: tuple[Record, ...]) -> Stor
     return Stored(f"{what} stored in {db.name}", len(records))
 
 
-@command("Databases", Role.ADMINISTER, secrets=("records", "expected"))
+@command(
+    "Databases", Role.ADMINISTER, secrets=("records", "expected"), audit=("database/{database}", "loaded")
+)
 def load(
     cluster: Cluster, *, database: str, records: tuple[Record, ...], expected: tuple[Record, ...] = ()
 ) -> Stored:
@@ -360,7 +362,7 @@ def attach(cluster: Cluster, *, database: str, kind: str = "volatile") -> Stored
     return Stored(f"{database} is attached")
 
 
-@command("Databases", Role.ADMINISTER)
+@command("Databases", Role.ADMINISTER, audit=("database/{database}", "detached"))
 def detach(cluster: Cluster, *, database: str) -> Stored:
     """Detach a volatile database on every node; its records are lost.
 
@@ -371,7 +373,7 @@ def detach(cluster: Cluster, *, database: str) -> Stored:
     return Stored(f"{database} detached")
 
 
-@command("Databases", Role.ADMINISTER)
+@command("Databases", Role.ADMINISTER, audit=("database/{database}", "changed"))
 def mode(cluster: Cluster, *, database: str, mode: str, node: int | None = None) -> Stored:
     """Allow read-only copies of the records of a volatile database, or have nodes keep hot records longer.
 
@@ -390,7 +392,12 @@ def mode(cluster: Cluster, *, database: str, mode: str, node: int | None = None)
     return Stored(f"{db.name}: {text}, until it is detached")
 
 
-@command("Databases", Role.ADMINISTER, confirm="all records of '{database}' are lost on every node")
+@command(
+    "Databases",
+    Role.ADMINISTER,
+    confirm="all records of '{database}' are lost on every node",
+    audit=("database/{database}", "wiped"),
+)
 def wipe(cluster: Cluster, *, database: str) -> Stored:
     """Remove all records of a database, on every node."""
     db = databases.find_database(cluster.connection, database)

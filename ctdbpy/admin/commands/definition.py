@@ -8,8 +8,9 @@ import re
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from enum import IntEnum
+from functools import wraps
 from types import NoneType, UnionType
-from typing import Any, Final, TypeVar, get_args, get_origin, get_type_hints
+from typing import Any, Final, TypeVar, cast, get_args, get_origin, get_type_hints
 
 from ctdbpy.admin.commands.answers import Answer
 
@@ -55,6 +56,7 @@ class Definition:
     impact: str
     names_holders: bool
     question: Callable[[Callable[..., Any], Mapping[str, Any]], str] | None = None
+    audit: tuple[str, str] | None = None
 
 
 #: The commands of the modules that have been imported so far. `table` imports all of them.
@@ -67,6 +69,7 @@ def command(
     *,
     confirm: str | None = None,
     question: Callable[[Callable[..., Any], Mapping[str, Any]], str] | None = None,
+    audit: tuple[str, str] | None = None,
     impact: str = "",
     names_holders: bool = False,
     read_only: bool = False,
@@ -81,6 +84,8 @@ def command(
         confirm: The consequence that a user has to confirm, as a format string over the arguments.
         question: Returns a more exact text than `confirm`, which stands in if this raises ClientError. It
             gets a function that runs a command, and the arguments.
+        audit: For a change that no store records: its entry in the audit trail, as a format string over the
+            arguments, and its action.
         impact: The action of `ok_to_stop` that it amounts to. Its question then warns if service would end.
         names_holders: Its question also names the SMB locks and writers on its node.
         read_only: It changes nothing although it needs more than VIEW. So it is not audited, has no request
@@ -93,12 +98,27 @@ def command(
         assert all(name in function.__annotations__ for name in secrets), f"no such arguments: {secrets}"
         name = method or function.__name__.title().replace("_", "")
         is_change = role is not Role.VIEW and not read_only
+        if audit is not None:
+            function = _audited(function)
         DEFINITIONS[function] = Definition(
-            service, name, role, is_change, confirm, secrets, impact, names_holders, question
+            service, name, role, is_change, confirm, secrets, impact, names_holders, question, audit
         )
         return function
 
     return register
+
+
+def _audited(function: _F) -> _F:
+    @wraps(function)
+    def run(cluster: Any, **arguments: Any) -> Answer:
+        answer = function(cluster, **arguments)
+        # Imported here because it loads libtdb, which most commands do not need.
+        from ctdbpy.admin.commands.auditing import record
+
+        record(cluster, run, arguments, getattr(answer, "done", ""))
+        return answer
+
+    return cast(_F, run)
 
 
 def loggable(function: Command, arguments: Mapping[str, Any]) -> dict[str, Any]:

@@ -310,7 +310,7 @@ def adopt(
     return Done(f"{done} adopted", warning=outcome.warning)
 
 
-@command("Exports", Role.OPERATE)
+@command("Exports", Role.OPERATE, audit=("snapshot/{path}", "added"))
 def snapshot(cluster: Cluster, *, path: str) -> Done:
     """Take a snapshot of an export now, beside those of its schedule."""
     path = _find_managed(cluster, read(cluster), str(Path(path))).path

@@ -133,7 +133,7 @@ def roles(cluster: Cluster, *, node: int | None = None) -> Roles:
     return Roles(target_pnn, bool(reply & Capability.RECMASTER), bool(reply & Capability.LMASTER))
 
 
-@command("Nodes", Role.ADMINISTER)
+@command("Nodes", Role.ADMINISTER, audit=("role/{role}", "set"))
 def set_role(cluster: Cluster, *, role: str, allowed: bool, node: int | None = None) -> Done:
     """Allow a node to be `leader` or `lmaster`, or forbid it, until its daemon restarts."""
     if role not in _ROLES:

@@ -24,7 +24,7 @@ MINUTES_MAX: Final = 24 * 60
 _UNTIL_FORMAT: Final = "%Y-%m-%d %H:%M:%S UTC"
 
 
-@command("Cluster", Role.OPERATE, method="Pause")
+@command("Cluster", Role.OPERATE, method="Pause", audit=("pause/cluster", "added"))
 def pause_cluster(cluster: Cluster, *, minutes: int = 60) -> Done:
     """Move no address and ban no node for a failed check or part, during work on switches or storage.
 
@@ -41,7 +41,7 @@ def pause_cluster(cluster: Cluster, *, minutes: int = 60) -> Done:
     return Done(f"the cluster is paused until {until}")
 
 
-@command("Cluster", Role.OPERATE, method="Resume")
+@command("Cluster", Role.OPERATE, method="Resume", audit=("pause/cluster", "removed"))
 def resume_cluster(cluster: Cluster) -> Done:
     """End a pause now. The cluster then acts on the faults that remain."""
     was_paused = is_paused(cluster)

@@ -24,7 +24,7 @@ from ctdbpy.conditions import codes
 from ctdbpy.diagnosis.health import verdict
 from ctdbpy.diagnosis.health.reasons import condition_of
 from ctdbpy.diagnosis.health.snapshot import collect
-from ctdbpy.errors import ClientError, NotFound
+from ctdbpy.errors import ClientError, InvalidArgument, NotFound
 from ctdbpy.nas.audit import trail
 from ctdbpy.nas.audit.model import Record
 from ctdbpy.wire.addresses import PublicIp, PublicIpInfo, SockAddr
@@ -82,7 +82,8 @@ class RecordedChange(Answer):
 
     Attributes:
         entry: Its kind and its name, such as `share/docs`. A LUN is a part of its `target`.
-        action: `added`, `changed`, `removed`, `adopted`, `rolled back` or `restored`.
+        action: `added`, `changed`, `removed`, `adopted`, `rolled back`, `restored`, or the verb of a
+            command, such as `moved`.
         user: Empty if the user is not known, or if `front_end` is `node`.
         front_end: Such as `ctdbctl share add` or `the API at 192.0.2.7`; `node` for the node itself.
         omitted: The number of further fields, which did not fit into the record.
@@ -129,10 +130,15 @@ class Event(Answer):
 
 @dataclass(frozen=True, slots=True)
 class EventList(Answer):
-    """Events, the newest last. `warning` says why the changes are missing."""
+    """Events, the newest last. `warning` says why the changes are missing.
+
+    Attributes:
+        total: How many events match, with the older ones that are left out.
+    """
 
     events: tuple[Event, ...]
     warning: str | None = None
+    total: int | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -199,34 +205,50 @@ def why(cluster: Cluster, *, node: int | None = None) -> Explanation:
 
 @command("Events", Role.VIEW, method="List")
 def events(
-    cluster: Cluster, *, node: int | None = None, last: int | None = None, only_changes: bool = False
+    cluster: Cluster,
+    *,
+    node: int | None = None,
+    last: int | None = None,
+    only_changes: bool = False,
+    text: str = "",
 ) -> EventList:
     """Show the events of a node, or of all nodes, that this node's daemon knows, and the changes of the NAS.
 
     Args:
         last: Show only this many of the newest events.
         only_changes: Show all recorded changes, and no other events.
+        text: Show only those that have all these words, in upper or lower case.
     """
     connection = cluster.connection
     _select_nodes(connection, node)
+    if last is not None and last < 0:
+        raise InvalidArgument(f"cannot show the last {last} events: give a positive number")
+    words = text.casefold().split()
     if only_changes:
-        return EventList(tuple(_read_changes(connection, node, last or trail.RECORDS_MAX)))
-    found = [event_of(each) for each in _fetch_reasons(connection, node).events.entries[-(last or 0) :]]
+        records = _read_changes(connection, node, words)
+        return EventList(tuple(map(event_of_change, records[-(last or 0) :])), total=len(records))
+    known = map(event_of, _fetch_reasons(connection, node).events.entries)
+    found = [each for each in known if _has_words(f"{each.kind} {each.state} {each.text}", words)]
     try:
-        changes = _read_changes(connection, node, last or CHANGES_SHOWN)
+        records = _read_changes(connection, node, words)
     except ClientError as error:
-        return EventList(tuple(found), f"changes of the NAS are not shown: {error}")
+        return EventList(
+            tuple(found[-(last or 0) :]), f"changes of the NAS are not shown: {error}", len(found)
+        )
+    changes = map(event_of_change, records[-(last or CHANGES_SHOWN) :])
     # Each of the two keeps its own order, even if the nodes' clocks differ.
-    merged = tuple(heapq.merge(found, changes, key=lambda each: each.at))
-    return EventList(merged[-(last or 0) :])
+    merged = tuple(heapq.merge(found[-(last or 0) :], changes, key=lambda each: each.at))
+    return EventList(merged[-(last or 0) :], total=len(found) + len(records))
 
 
-def _read_changes(connection: Connection, node: int | None, last: int) -> list[Event]:
-    if node is None:
-        records = trail.read(connection, last=last)
-    else:
-        records = [each for each in trail.read(connection) if each.node == node][-last:]
-    return [event_of_change(each) for each in records]
+def _read_changes(connection: Connection, node: int | None, words: Sequence[str]) -> list[Record]:
+    records = [each for each in trail.read(connection) if node in (None, each.node)]
+    return [each for each in records if _has_words(each.text, words)] if words else records
+
+
+def _has_words(text: str, words: Sequence[str]) -> bool:
+    folded = text.casefold()
+    return all(word in folded for word in words)
 
 
 def event_of_change(record: Record) -> Event:

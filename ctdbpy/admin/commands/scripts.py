@@ -99,7 +99,7 @@ class ScriptsDone(Answer):
     scripts: tuple[str, ...]
 
 
-@command("Scripts", Role.ADMINISTER)
+@command("Scripts", Role.ADMINISTER, audit=("event/{event}", "run"))
 def run(
     cluster: Cluster, *, event: str, arguments: str = "", limit_s: int = DEFAULT_TIMEOUT_S
 ) -> ScriptsDone:

@@ -684,7 +684,7 @@ def rename(cluster: Cluster, *, share: str, name: str, if_revision: int | None =
     return Done(f"{share!r} is called {name!r} now", warning=outcome.warning)
 
 
-@command("Shares", Role.OPERATE)
+@command("Shares", Role.OPERATE, audit=("snapshot/{share}", "added"))
 def snapshot(cluster: Cluster, *, share: str) -> Done:
     """Take a snapshot of a share now, beside those of its schedule."""
     name = read_current(cluster, with_shares=True).managed_share(share).name

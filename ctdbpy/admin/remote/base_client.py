@@ -22,7 +22,7 @@ from ctdbpy.admin.commands.databases import Record
 from ctdbpy.admin.commands.definition import Command
 from ctdbpy.admin.commands.forwarded import forwarded
 from ctdbpy.admin.commands.handles import handle_support
-from ctdbpy.admin.commands.reasons import Event
+from ctdbpy.admin.commands.reasons import Event, events
 from ctdbpy.admin.commands.table import is_change
 from ctdbpy.admin.remote import channels, messages
 from ctdbpy.admin.remote.credentials import Credentials, credentials_for
@@ -101,6 +101,8 @@ class BaseClient(Services[C], ABC):
             await self._require_method(index, forwarded, "drain without cutting clients off")
         if kwargs.get("replace") is False:
             await self._require_method(index, handle_support, "add without replacing")
+        if command is events and kwargs.get("text"):
+            await self._require_method(index, handle_support, "search the events")
         while True:
             method = self._channel(index).unary_unary(
                 messages.PATHS[command],

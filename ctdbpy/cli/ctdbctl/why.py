@@ -158,16 +158,21 @@ def _explain_nodes(session: Session, node: int | None) -> None:
 @click.argument("node", type=NODE, required=False)
 @click.option("--last", type=click.IntRange(1), metavar="NUMBER", help="Show only the newest NUMBER events.")
 @click.option("--changes", is_flag=True, help="Show all changes of the audit trail, and no other events.")
+@click.option("--text", default="", metavar="WORDS", help="Show only the events that have all these words.")
 @click.option("-w", "--watch", "--follow", is_flag=True, help="Keep running, and show new events.")
 @click.pass_obj
-def events(session: Session, node: int | None, last: int | None, changes: bool, watch: bool) -> None:
+def events(
+    session: Session, node: int | None, last: int | None, changes: bool, text: str, watch: bool
+) -> None:
     """Show what happened to NODE (or to all nodes), and who has changed the NAS there, the newest last.
 
     Changes of shares, exports, LUNs, users, groups and receivers of alerts are kept across restarts. The
     other events are those that this node's daemon knows.
     """
     # To tell new events from old ones, --watch needs those that it does not show, too.
-    first = session.run(reasons.events, node=node, last=None if watch else last, only_changes=changes)
+    first = session.run(
+        reasons.events, node=node, last=None if watch else last, only_changes=changes, text=text
+    )
     session.show(replace(first, events=first.events[-(last or 0) :]), _format_events)
     if first.warning:
         print_note(f"warning: {first.warning}")
@@ -177,7 +182,7 @@ def events(session: Session, node: int | None, last: int | None, changes: bool, 
 
     def poll() -> tuple[Event, ...]:
         nonlocal known
-        answer = session.run(reasons.events, node=node, only_changes=changes)
+        answer = session.run(reasons.events, node=node, only_changes=changes, text=text)
         # Changes that cannot be read for a moment must not count as new afterwards.
         missing = tuple(each for each in known if each.change) if answer.warning else ()
         known = missing + answer.events

@@ -26,24 +26,27 @@ log = logging.getLogger("ctdbpy.audit")
 _TIMEOUT_S: Final = 15.0
 
 
-def submit(connection: Connection, changes: Sequence[Change]) -> None:
-    """Have the changes recorded, with the connection's author. They are made, so a failure only warns."""
+def submit(connection: Connection, changes: Sequence[Change], *, wait_s: float | None = None) -> None:
+    """Have the changes recorded, with the connection's author. They are made, so a failure only warns.
+
+    wait_s: Wait only so long, and do not warn. A node that cannot commit the records writes them to its log.
+    """
     if not changes:
         return
     author = connection.author
     records = [model.bounded(Record(0, 0, 0, author.user, author.front_end, each)) for each in changes]
     try:
-        error = _ask_in_turn(connection, [each.change for each in records])
+        error = _ask_in_turn(connection, [each.change for each in records], wait_s or _TIMEOUT_S)
     except ClientError as failure:
         error = str(failure)
-    if error:
+    if error and wait_s is None:
         for each in records:
             log.warning("%s; cannot add that to the audit trail: %s", each.text, error)
 
 
-def _ask_in_turn(connection: Connection, changes: Sequence[Change]) -> str:
+def _ask_in_turn(connection: Connection, changes: Sequence[Change], timeout_s: float) -> str:
     """Ask the active nodes until one answers, since some may run an older release. Returns why it failed."""
-    deadline_s = time.monotonic() + _TIMEOUT_S
+    deadline_s = time.monotonic() + timeout_s
     writers = sorted(active(Cluster(connection).nodes()), key=lambda each: each != connection.pnn)
     arguments = {"changes": [asdict(each) for each in changes]}
     failures = []
