@@ -54,7 +54,7 @@ class Meter:
     """
 
     def __init__(self, protocols: Mapping[int, str] = PROTOCOLS) -> None:
-        self._protocols = protocols
+        self._protocols = dict(protocols)
         self._read_bytes: Counter[str] = Counter()
         self._written_bytes: Counter[str] = Counter()
         #: By cookie, the sent and received bytes that are counted. None before the first reading.
