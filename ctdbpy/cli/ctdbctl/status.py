@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """`ctdbctl status`: the cluster at a glance, from what this node's daemon knows.
 
-For an unresponsive node it shows the last known state, since when, and why, and does not ask for its clients.
+For an unresponsive node it shows the last known state, since when, and why.
 """
 
 from __future__ import annotations
@@ -74,7 +74,10 @@ def _show_status(session: Session) -> None:
 def _read_overview(session: Session, status: cluster.ClusterStatus) -> Answer:
     from ctdbpy.admin.commands import summary  # `--check` and the JSON of a cluster do without its imports.
 
-    peers = [each for each in status.nodes if not each.this_node and "DISCONNECTED" not in each.state]
+    peers = [each for each in status.nodes if not each.this_node]
+    if not status.verdict.is_cut_off:
+        # The nodes that serve have taken over the clients of the lost ones.
+        peers = [each for each in peers if "DISCONNECTED" not in each.state]
     try:
         found = session.run(summary.overview, nodes=tuple(each.node for each in peers))
     except ClientError as error:  # The API may be that of an older release.
@@ -134,10 +137,8 @@ def _format_addresses(answer: Answer) -> str:
 def _count_served(answer: Answer, total: int, unserved: int) -> str:
     """A node keeps its addresses if no other node is better, also while its clients cannot work."""
     doubtful = sum(len(row["addresses"]) for row in answer["nodes"] if row["service"] in ("ERROR", "UNKNOWN"))
-    if not (unserved or doubtful):
-        return "all are served"
-    text = f"{total - unserved - doubtful} of {total} are served"
-    return f"{text}, {doubtful} on a node that has a problem" if doubtful else text
+    counts = {"not served": unserved, "on a node with an error": doubtful}
+    return ", ".join(f"{n} of {total} {what}" for what, n in counts.items() if n) or "all are served"
 
 
 def _format_some(addresses: list[str]) -> str:
@@ -187,8 +188,8 @@ def _format_clients(overview: Answer) -> str:
         hosts = each["addresses"]
         fields[f"{each['protocol']} clients"] = f"{len(hosts)} ({_format_some(hosts)})" if hosts else "none"
     text = tables.format_fields(fields)
-    for pnn in overview["silent_nodes"] if fields else ():
-        text += f"the clients of node {pnn} are unknown\n"
+    if fields and (silent := overview["silent_nodes"]):
+        text += f"not counted: the clients of {_format_some([f'node {pnn}' for pnn in silent])}\n"
     return text
 
 

@@ -8,15 +8,17 @@ import select
 import shutil
 import signal
 import socket
+import threading
 import time
 from contextlib import closing, contextmanager
+from dataclasses import replace
 
 import pytest
 
 from ctdbpy.runtime.node import Node
 from ctdbpy.servers.smb.clients.traffic import Meter
 from ctdbpy.usage import file_systems, store
-from ctdbpy.usage.sampler import Sampler
+from ctdbpy.usage.sampler import Sampler, watch
 from ctdbpy.usage.samples import Sample
 
 #: The kernel counts the FIN of each side as a byte.
@@ -155,3 +157,12 @@ def test_old_figures_of_the_space_are_not_repeated(node):
     space = file_systems.Space(100, 10)
     file_systems.TOTALS.write(node, file_systems.Totals(time.monotonic() - 600, space, space))
     assert file_systems.add_to(node, Sample(1, 1)) == Sample(1, 1)
+
+
+def test_the_watcher_stores_its_last_seconds_and_ends_with_the_daemon(node, tmp_path):
+    node = replace(node, environ={**node.environ, "CTDB_SOCKET": str(tmp_path / "socket")})
+    with socket.create_server(str(node.daemon_socket), family=socket.AF_UNIX) as daemon:
+        threading.Thread(target=lambda: daemon.accept()[0].close(), daemon=True).start()
+        watch(node)
+    samples = store.read(store.path_of(node), int(time.time()) // 60 + 1, 3)
+    assert samples and samples[-1].clients is not None
