@@ -10,11 +10,14 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, fields, replace
 from datetime import UTC, datetime
-from typing import Any, ClassVar, TypeVar
+from functools import cache
+from types import NoneType
+from typing import Any, ClassVar, Final, TypeVar
 
 from ctdbpy.wire.constants import UNKNOWN_PNN
 
 A = TypeVar("A", bound="Answer")
+_SCALARS: Final = frozenset({str, int, float, bool, NoneType})
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,13 +104,14 @@ def to_json_data(value: Any) -> Any:
     match value:
         case Answer():
             record: dict[str, Any] = {}
-            for field in fields(value):
-                each = getattr(value, field.name)
-                if (each is None and _is_name_field(field.name)) or (each == () and isinstance(value, Done)):
+            kind: type = type(value)
+            for field in _field_names(kind):
+                each = getattr(value, field)
+                if (each is None and _is_name_field(field)) or (each == () and isinstance(value, Done)):
                     continue
-                record[field.name] = to_json_data(each)
-                if field.name in value.OLD:
-                    record[value.OLD[field.name]] = record[field.name]
+                record[field] = each if type(each) in _SCALARS else to_json_data(each)
+                if field in value.OLD:
+                    record[value.OLD[field]] = record[field]
             return record
         case tuple() | list():
             return [to_json_data(each) for each in value]
@@ -121,15 +125,14 @@ def with_names(answer: A, names: Mapping[int, str]) -> A:
     """Return a copy of the answer with node names filled in, recursively."""
     if not names:
         return answer
-    field_names = [field.name for field in fields(answer)]
     changed: dict[str, Any] = {}
-    for field in field_names:
+    kind: type = type(answer)
+    for field, pnn_field in _name_fields(kind):
+        if isinstance(pnn := getattr(answer, pnn_field), int):
+            changed[field] = names.get(pnn)
+    for field in _field_names(kind):
         value = getattr(answer, field)
-        if _is_name_field(field):
-            pnn_field = field.removesuffix("_name") if field != "name" else "node"
-            if pnn_field in field_names and isinstance(pnn := getattr(answer, pnn_field), int):
-                changed[field] = names.get(pnn)
-        elif isinstance(value, Answer):
+        if isinstance(value, Answer):
             changed[field] = with_names(value, names)
         elif isinstance(value, tuple) and value and isinstance(value[0], Answer):
             changed[field] = tuple(with_names(each, names) for each in value)
@@ -152,6 +155,22 @@ def names_in(answer: object) -> dict[int, str]:
         case _:
             pass
     return names
+
+
+@cache
+def _field_names(kind: type) -> tuple[str, ...]:
+    """A list may have thousands of answers of one class."""
+    return tuple(field.name for field in fields(kind))
+
+
+@cache
+def _name_fields(kind: type) -> list[tuple[str, str]]:
+    """Each field for the name of a node, with the field that has its number."""
+    pairs = [
+        (field, "node" if field == "name" else field.removesuffix("_name"))
+        for field in filter(_is_name_field, _field_names(kind))
+    ]
+    return [each for each in pairs if each[1] in _field_names(kind)]
 
 
 def _is_name_field(field: str) -> bool:

@@ -14,6 +14,7 @@ from ctdbpy.admin.commands.answers import Answer, Done, format_timestamp
 from ctdbpy.admin.commands.definition import Role, command
 from ctdbpy.admin.commands.nfs_clients import NfsClient
 from ctdbpy.admin.commands.serving import PEER_TIMEOUT_S, find_serving_node
+from ctdbpy.client.background import start_query
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.forwarding import kept_by_node
 from ctdbpy.client.nodes import Cluster, connected
@@ -189,6 +190,9 @@ def list_(
     client = _parse_client(client)
     connection = cluster.connection
     pnns = [each.pnn for each in nodes_of(connection)] if node is None else [resolve_node(connection, node)]
+    of_nfs = None
+    if not (user or share or busiest):
+        of_nfs = start_query(connection, lambda own: nfs_clients.collect(own, client, node))
     everyone, warnings = _collect_clients(connection, pnns)
     found = [
         each
@@ -200,7 +204,7 @@ def list_(
     found.sort(key=lambda each: (int(ip_address(each.client)), each.node, each.client_port))
     if busiest:
         found.sort(key=lambda each: -(each.read_bytes_per_s or 0) - (each.write_bytes_per_s or 0))
-    by_nfs, missing = ([], []) if user or share or busiest else nfs_clients.collect(connection, client, node)
+    by_nfs, missing = of_nfs.result() if of_nfs else ([], [])
     warnings += missing + _note_cut(by_nfs, limit)
     return ClientList(
         tuple(found[:limit]), len(found), tuple(warnings), tuple(_sum_by_node(found)), tuple(by_nfs[:limit])
@@ -414,14 +418,14 @@ def _samba_node(connection: Connection) -> int | None:
 
 def _collect_clients(connection: Connection, pnns: list[int]) -> tuple[list[ConnectedClient], list[str]]:
     """Join the nodes' sockets with Samba's sessions. Returns what is known, and warnings about the rest."""
+    of_samba = start_query(connection, _list_sessions)
     linked = set(pnns) & set(connected(nodes_of(connection)))
     alive = connection.controls(Control.PING, nodes=linked, timeout_s=PEER_TIMEOUT_S)
     results, errors = run_on_nodes(connection, alive, LIST_CONNECTIONS)
     errors |= {pnn: "it does not answer" for pnn in pnns if pnn not in alive}
     warnings = [f"cannot list the connections of node {pnn}: {errors[pnn]}" for pnn in sorted(errors)]
     try:
-        samba = _samba_node(connection)
-        sessions = [] if samba is None else run_on_node(connection, samba, LIST_SESSIONS)
+        sessions = of_samba.result()
     except ClientError as error:
         sessions = []
         warnings.append(str(error))
@@ -455,6 +459,11 @@ def _collect_clients(connection: Connection, pnns: list[int]) -> tuple[list[Conn
         for each in found.addresses
     }
     return [replace(each, is_forwarded=(each.node, each.address) in kept) for each in clients], warnings
+
+
+def _list_sessions(connection: Connection) -> list[actions.SessionRow]:
+    samba = _samba_node(connection)
+    return [] if samba is None else run_on_node(connection, samba, LIST_SESSIONS)
 
 
 def _to_client(pnn: int, row: actions.ClientRow) -> ConnectedClient:

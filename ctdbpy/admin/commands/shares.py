@@ -16,6 +16,7 @@ from ctdbpy.admin.commands.clients import ConnectedClient
 from ctdbpy.admin.commands.definition import Role, command
 from ctdbpy.admin.commands.handles import continuous_question
 from ctdbpy.admin.commands.serving import find_serving_node, stale_warnings
+from ctdbpy.admin.commands.snapshots import list_ as list_snapshots
 from ctdbpy.admin.nas import share_rename, walks
 from ctdbpy.admin.nas.change import (
     Changes,
@@ -32,6 +33,8 @@ from ctdbpy.admin.nas.change import (
 from ctdbpy.admin.nas.change import read as read_current
 from ctdbpy.admin.nas.share_change import ShareChange
 from ctdbpy.admin.nas.usage import Usage, measure, parse_quota
+from ctdbpy.client.background import start_query
+from ctdbpy.client.connection import Connection
 from ctdbpy.client.nodes import Cluster, absent, active
 from ctdbpy.errors import ClientError, InvalidArgument, NotFound
 from ctdbpy.nas.access.model.clients import why_no_hosts
@@ -155,12 +158,17 @@ class SmbShare(Answer):
 
 @dataclass(frozen=True, slots=True)
 class ShareDetails(Answer):
-    """One share, and the first of the `client_count` connections to it. `warnings` say what is missing."""
+    """One share, and the first of the `client_count` connections to it. `warnings` say what is missing.
+
+    Attributes:
+        snapshot_count: Set only for a share with a schedule of snapshots.
+    """
 
     share: SmbShare
     clients: tuple[ConnectedClient, ...]
     client_count: int
     warnings: tuple[str, ...] = ()
+    snapshot_count: int | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -207,12 +215,21 @@ def list_(cluster: Cluster) -> SmbShares:
 @command("Shares", Role.VIEW)
 def show(cluster: Cluster, *, share: str) -> ShareDetails:
     """Show a share's settings, who may use it, its space, and its clients."""
+    # The nodes need a second to measure the clients' traffic.
+    of_clients = start_query(cluster.connection, lambda own: clients.list_(Cluster(own), share=share))
     found = _read_shares(cluster, only=share)
     if not found.shares:
         raise NotFound(f"cannot find the share {share!r}; see 'ctdbctl share list'")
-    row = found.shares[0]
-    connected = clients.list_(cluster, share=row.share)
-    return ShareDetails(row, connected.clients, connected.total, found.warnings + connected.warnings)
+    row, warnings, snapshot_count = found.shares[0], list(found.warnings), None
+    # Without a size, its file system may hang.
+    if row.snapshots and row.size_bytes is not None:
+        try:
+            snapshot_count = len(list_snapshots(cluster, share=row.share).snapshots)
+        except ClientError as error:
+            warnings.append(f"cannot count the snapshots: {error}")
+    connected = of_clients.result()
+    warnings += connected.warnings
+    return ShareDetails(row, connected.clients, connected.total, tuple(warnings), snapshot_count)
 
 
 @command("Shares", Role.ADMINISTER, read_only=True)
@@ -223,19 +240,12 @@ def options(cluster: Cluster, *, share: str) -> ShareOptions:
 
 def _read_shares(cluster: Cluster, only: str | None = None) -> SmbShares:
     pnn, outage = find_serving_node(cluster.connection)
+    stored = None if outage else start_query(cluster.connection, lambda own: _read_stored(own, pnn))
     entries = run_on_node(cluster.connection, pnn, LIST_SHARES, cached=bool(outage))
     if only is not None:
         entries = [each for each in entries if canonical(each["share"]) == canonical(only)]
     usages = measure(cluster, pnn, filter(None, map(_directory, entries)))
-    document = Document()
-    if not outage and any(each["is_managed"] for each in entries):
-        with suppress(ClientError):  # The node may run an older release.
-            data = run_on_node(cluster.connection, pnn, READ_DOCUMENT)
-            document = Document.from_data(data)
-    permissions = {}
-    if entries and not outage:
-        with suppress(ClientError):
-            permissions = run_on_node(cluster.connection, pnn, LIST_SHARE_PERMISSIONS)
+    document, permissions = stored.result() if stored and entries else (Document(), {})
     rows = []
     for each in sorted(entries, key=lambda each: each["share"].casefold()):
         usage = usages.get(_directory(each)) or _last_usage(each)
@@ -844,6 +854,16 @@ def undo_setup(cluster: Cluster) -> Done:
         return Done("nothing to undo: smb.conf has no lines of ctdbctl")
     text = "ctdbctl's lines are removed from smb.conf; 'ctdbctl share setup' adds them again"
     return Done(text, warning=outcome.warning)
+
+
+def _read_stored(connection: Connection, pnn: int) -> tuple[Document, dict[str, bool]]:
+    """The managed shares, and the shares' own permissions. A node of an older release tells neither."""
+    document, permissions = Document(), {}
+    with suppress(ClientError):
+        document = Document.from_data(run_on_node(connection, pnn, READ_DOCUMENT))
+    with suppress(ClientError):
+        permissions = run_on_node(connection, pnn, LIST_SHARE_PERMISSIONS)
+    return document, permissions
 
 
 def _name_audience(cluster: Cluster, share: str, outcome: Outcome) -> None:

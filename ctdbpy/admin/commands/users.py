@@ -92,8 +92,12 @@ def list_(cluster: Cluster) -> LocalUsers:
         is_enabled = logins.pop(user.identity, None)
         is_disabled = bool(user.disabled) if is_enabled is None else not is_enabled
         groups = (user.group, *user.groups)
-        row = LocalUser(user.name, user.id, user.description, groups, bool(is_enabled), True, is_disabled)
-        rows.append(replace(row, revision=document.revision_of(user.key)))
+        revision = document.revision_of(user.key)
+        rows.append(
+            LocalUser(
+                user.name, user.id, user.description, groups, bool(is_enabled), True, is_disabled, revision
+            )
+        )
     for name, is_enabled in logins.items():
         rows.append(LocalUser(name, None, "", (), is_enabled, False, not is_enabled))
     return LocalUsers(tuple(sorted(rows, key=lambda each: each.user.lower())))

@@ -130,7 +130,8 @@ def _format_details(session: Session, answer: Answer) -> str:
         "problem": row["problem"],
         "space": space if row["size_bytes"] else "unknown",
         "quota": format_size(row["quota_bytes"]),
-        "snapshots": row["snapshots"],
+        "snapshot_schedule": row["snapshots"],
+        "snapshots": answer["snapshot_count"],
         "access": _describe_access(row),
         "may_connect": EVERYBODY
         if row["admits_all"]

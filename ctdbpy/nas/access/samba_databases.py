@@ -78,9 +78,13 @@ def may_have_passwords(connection: Connection, defaults: Mapping[str, str]) -> b
     """False if pdbedit would only create an empty database. defaults: the parameters of [global]."""
     if not shutil.which("pdbedit"):
         return False
+    return not uses_passdb_tdb(defaults) or local_path(connection, "passdb.tdb") is not None
+
+
+def uses_passdb_tdb(defaults: Mapping[str, str]) -> bool:
+    """Whether Samba keeps its passwords in the usual database. defaults: the parameters of [global]."""
     backend, _, path = defaults.get("passdb backend", "tdbsam").partition(":")
-    is_usual = backend.lower() == "tdbsam" and PurePath(path or "passdb.tdb").name == "passdb.tdb"
-    return not is_usual or local_path(connection, "passdb.tdb") is not None
+    return backend.lower() == "tdbsam" and PurePath(path or "passdb.tdb").name == "passdb.tdb"
 
 
 def read_share_permissions(connection: Connection) -> dict[str, bytes]:

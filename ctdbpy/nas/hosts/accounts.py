@@ -6,19 +6,21 @@ from __future__ import annotations
 import os
 import shutil
 import signal
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 from contextlib import AbstractContextManager, suppress
 from dataclasses import dataclass
 from typing import Final
 
+from ctdbpy.client.connection import Connection
+from ctdbpy.client.databases import find_database, read_all, read_locked
 from ctdbpy.nas import store
-from ctdbpy.nas.access.samba_databases import may_have_passwords
+from ctdbpy.nas.access.samba_databases import may_have_passwords, uses_passdb_tdb
 from ctdbpy.nas.core.ports import Drift
 from ctdbpy.nas.core.state import DesiredState
 from ctdbpy.nas.hosts import account_files, account_notices
 from ctdbpy.runtime import commands
 from ctdbpy.runtime.node import Node
-from ctdbpy.servers.smb import passwords, setup, smbd
+from ctdbpy.servers.smb import password_records, passwords, setup, smbd
 from ctdbpy.servers.smb.clients.smbstatus import SmbStatus
 
 _TIMEOUT_S: Final = 10
@@ -69,8 +71,21 @@ class HostAccounts:
 
 def smb_users(node: Node) -> dict[str, bool]:
     """See `passwords.users`. This creates none of Samba's databases in a cluster that has none."""
-    defaults = setup.current_configuration(node).sections["global"] if shutil.which("smbd") else {}
+    defaults: Mapping[str, str] = {}
+    if shutil.which("smbd"):
+        defaults = setup.current_configuration(node, is_for_list=True).sections["global"]
     with store.connect(node) as connection:
         if not may_have_passwords(connection, defaults):
             return {}
+        if uses_passdb_tdb(defaults):
+            found = password_records.users(_read_passdb(connection))
+            if found is not None:
+                return found
     return passwords.users()
+
+
+def _read_passdb(connection: Connection) -> dict[bytes, bytes]:
+    """This node's copy, which needs no lock of the cluster."""
+    database = find_database(connection, "passdb.tdb")
+    with read_locked(connection, database) as tdb:
+        return {each.key: each.value for each in read_all(database, tdb) if each.value}

@@ -6,6 +6,7 @@ system. So a health check uses the cached output, and has `JOB` renew it for the
 
     load       the last configuration that loaded; never waits
     current    the same if it is provably new, and otherwise `read_now`
+    recent     `current` for lists, which are asked for often
     read_now   runs testparm
 """
 
@@ -145,6 +146,14 @@ def current(node: Node, age_max_s: float = _CURRENT_FOR_S) -> SambaConfiguration
     if cached is not None and cached.value("global", "clustering") == "yes":
         return cached
     return read_now(node)
+
+
+def recent(node: Node) -> SambaConfiguration:
+    """Like `current`, but trusts the checksums as long as the job does, unless an include has a variable."""
+    origin = _ORIGIN.read(node)
+    if origin is None or any("%" in path for path in origin.sources.files):
+        return current(node)
+    return current(node, _AGE_MAX_S)
 
 
 def read_now(node: Node) -> SambaConfiguration:

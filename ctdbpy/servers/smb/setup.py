@@ -159,12 +159,15 @@ def read_configuration(file: str = "") -> SambaConfiguration:
     return testparm.read_for_command(file)
 
 
-def current_configuration(node: Node) -> SambaConfiguration:
-    """Like `read_configuration`, but the node actions of one command share one run of testparm."""
+def current_configuration(node: Node, *, is_for_list: bool = False) -> SambaConfiguration:
+    """Like `read_configuration`, but the node actions of one command share one run of testparm.
+
+    is_for_list: so do all commands, until the configuration changes.
+    """
     # A host that is no node, or that has no Samba, gets no cache.
     if configuration_cache.exists(node):
         with suppress(CheckError, OSError):
-            return configuration_cache.current(node)
+            return configuration_cache.recent(node) if is_for_list else configuration_cache.current(node)
     return read_configuration()
 
 

@@ -63,7 +63,7 @@ def list_(node: Node, *, cached: bool = False) -> list[ShareEntry]:
     if not shutil.which("smbd"):
         return []
     known = configuration_cache.load(node) if cached else None
-    configuration = known or current_configuration(node)
+    configuration = known or current_configuration(node, is_for_list=True)
     problem = "" if smbd.is_running(node) else "smbd does not run"
     findings = direct_shares.last_findings(node)
     server = server_name(node)

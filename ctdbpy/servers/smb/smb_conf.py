@@ -7,6 +7,7 @@ import posixpath
 import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
+from functools import lru_cache
 from typing import Final, Self
 
 from ctdbpy.config.schema.storage import CEPHFS
@@ -98,7 +99,7 @@ class SambaConfiguration:
         found = []
         for name, options in self.sections.items():
             directory = options.get("path", "").replace('"', "")
-            is_remote = any(map(is_remote_module, split_list(self._option(options, MODULES))))
+            is_remote = _has_remote_module(self._option(options, MODULES))
             is_off = self._option(options, "available").lower() == "no"
             if name == "global" or not directory.startswith("/") or is_remote or is_off:
                 continue
@@ -250,6 +251,12 @@ def programs_of(parameters: Iterable[tuple[str, str]]) -> list[str]:
 def is_remote_module(module: str) -> bool:
     """Whether smbd reaches the file system itself with this VFS module."""
     return bool(locations.direct_module([module]))
+
+
+@lru_cache(maxsize=64)
+def _has_remote_module(modules: str) -> bool:
+    """Thousands of shares have only a few lists of modules."""
+    return any(map(is_remote_module, split_list(modules)))
 
 
 def clustering_option(is_clustered: bool) -> str:

@@ -19,6 +19,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from functools import cache, cached_property
+from pathlib import Path
 from typing import Any, Final
 
 from ctdbpy.errors import ServiceError
@@ -279,9 +280,20 @@ def _parse_endpoints(texts: list[str]) -> tuple[tuple[str, int], ...]:
 @cache
 def _user_name(uid: int) -> str:
     try:
-        return pwd.getpwuid(uid).pw_name
+        return _local_users().get(str(uid)) or pwd.getpwuid(uid).pw_name
     except KeyError:
         return str(uid)
+
+
+@cache
+def _local_users() -> dict[str, str]:
+    """By uid, its first name in /etc/passwd. `getpwuid` would read that file again for each user."""
+    try:
+        lines = Path("/etc/passwd").read_text(encoding="utf-8", errors="surrogateescape").splitlines()
+    except OSError:
+        return {}
+    rows = (line.split(":") for line in reversed(lines) if not line.startswith(("#", "+", "-")))
+    return {row[2]: row[0] for row in rows if len(row) > 2}
 
 
 @cache

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import os
 import socket
+import time
 from pathlib import Path
 from unittest.mock import Mock
 
@@ -115,3 +116,25 @@ def test_a_full_disk_leaves_the_older_copy_whole(samba):
     assert condition.code == codes.SAMBA_CONFIGURATION_STALE
     assert configuration_cache.text(samba.node) == before
     assert samba.refresh() == 1 and samba.has_share()
+
+
+def test_lists_run_testparm_only_after_a_change_or_for_an_include_with_a_variable(samba, monkeypatch):
+    def runs_a_minute_later():
+        now_s, samba.runs = time.monotonic(), 0
+        with monkeypatch.context() as patch:
+            patch.setattr(configuration_cache, "time", Mock(monotonic=lambda: now_s + 60))
+            configuration_cache.recent(samba.node)
+        return samba.runs
+
+    parse = configuration_cache._parse
+    # testparm refuses `clustering = yes` without a daemon.
+    monkeypatch.setattr(
+        configuration_cache, "_parse", lambda text: parse(f"{text}\n[global]\nclustering = yes")
+    )
+    assert runs_a_minute_later() == 0
+    samba.inner.write_text(SHARE)
+    assert "new" in configuration_cache.recent(samba.node).sections
+    assert runs_a_minute_later() == 0
+    samba.inner.write_text(f"include = {samba.main.parent}/%h.conf\n")
+    assert [samba.refresh() for _ in range(3)][-1] == 0
+    assert runs_a_minute_later() == 1
