@@ -7,8 +7,8 @@ from collections.abc import Iterable
 
 from ctdbpy.client.addresses import forwarding_nodes
 from ctdbpy.client.connection import Connection
+from ctdbpy.client.nodes import Cluster, connected
 from ctdbpy.wire.addresses import SockAddr
-from ctdbpy.wire.constants import UNKNOWN_PNN
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.forwarding import CutRequest, KeptClients
 
@@ -22,9 +22,13 @@ def kept_by_node(connection: Connection, nodes: Iterable[int], timeout_s: float)
 def why_not_kept(connection: Connection, pnn: int) -> str:
     """Why a planned move from a node will cut its SMB clients off, as far as is known in advance; or ""."""
     able = forwarding_nodes(connection)
+    reached = connected(Cluster(connection).nodes())
+    if pnn not in reached:
+        return f"node {pnn} cannot be reached"
     if pnn not in able:
         return f"node {pnn} runs an older release"
-    if connection.try_ask(Control.GET_LEADER) not in (*able, UNKNOWN_PNN):
+    leader = connection.try_ask(Control.GET_LEADER)
+    if leader in reached and leader not in able:
         return "the leader runs an older release"
     if connection.try_ask(Control.GET_TUNABLE, "ConnectionDraining", destnode=pnn) == 0:
         return "ConnectionDraining is 0"

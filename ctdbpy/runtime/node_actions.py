@@ -9,6 +9,7 @@ from dataclasses import asdict
 from typing import Any, Final, ParamSpec, TypeVar
 
 from ctdbpy.client.connection import Connection
+from ctdbpy.client.nodes import Cluster, connected
 from ctdbpy.errors import ClientError
 from ctdbpy.runtime.declarations import Action
 from ctdbpy.wire.controls import Control
@@ -46,8 +47,15 @@ def ask_nodes(
         elif reply.status == ACTION_FAILED:
             errors[pnn] = reply.error
         else:
-            errors[pnn] = f"it cannot be reached, or runs an older release ({reply.error or reply.status})"
+            errors[pnn] = _explain_refusal(connection, pnn, reply.error or str(reply.status))
     return results, errors
+
+
+def _explain_refusal(connection: Connection, pnn: int, error: str) -> str:
+    """Why a daemon has not run an action. This node's daemon answers for a node that it does not reach."""
+    if pnn not in connected(Cluster(connection).nodes()):
+        return "it cannot be reached"
+    return f"it does not answer, or runs an older release ({error})"
 
 
 def start_on_nodes(connection: Connection, nodes: Iterable[int], name: str) -> None:

@@ -17,14 +17,16 @@ from ctdbpy.net.links.tls import HandshakeError, TlsConnection
 #: First bytes of a TLS connection. A CTDB packet differs: it begins with a length that is a multiple of 8.
 TLS_PREFIX: Final = b"\x16\x03"
 HANDSHAKE_TIMEOUT_S: Final = 1.0
-NO_TLS_REASON: Final = (
-    "it does not answer with TLS: it has no cluster key, runs Samba's ctdbd, "
-    "or its daemon hangs or is shutting down"
-)
+NO_TLS_REASON: Final = "it does not answer with TLS: it has no cluster key, or is shutting down"
+SILENCE_REASON: Final = "it does not answer: its host or its daemon is paused, or it runs Samba's ctdbd"
 
 #: Sent by a node that accepts this connection as the replacement of its incoming one.
 _READY: Final = b"\x01"
 _READ_BYTES: Final = 1 << 16
+
+
+class NoAnswer(HandshakeError):
+    """The handshake has timed out. The kernel of a paused daemon still accepts connections."""
 
 
 async def perform_handshake(connection: socket.socket, tls: TlsConnection) -> None:
@@ -44,8 +46,8 @@ async def perform_handshake(connection: socket.socket, tls: TlsConnection) -> No
                     return
                 data = await _peek(connection, is_first=not data)
     except TimeoutError:
-        raise HandshakeError(
-            f"it did not complete the handshake within {HANDSHAKE_TIMEOUT_S:g} s" if data else NO_TLS_REASON
+        raise NoAnswer(
+            f"it did not complete the handshake within {HANDSHAKE_TIMEOUT_S:g} s" if data else SILENCE_REASON
         ) from None
     except HandshakeError:
         # Closing with unread data would reset the connection, and the peer would miss the TLS alert.

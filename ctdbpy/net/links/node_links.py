@@ -33,7 +33,7 @@ from typing import Final
 from ctdbpy.errors import HostError
 from ctdbpy.net.links.deleted_nodes import DeletedNodes
 from ctdbpy.net.links.errno_hints import explain_close, explain_errno
-from ctdbpy.net.links.handshakes import perform_handshake, send_ready
+from ctdbpy.net.links.handshakes import SILENCE_REASON, perform_handshake, send_ready
 from ctdbpy.net.links.listener import BACKLOG
 from ctdbpy.net.links.log_rate_limit import UNTRUSTED_LOG_INTERVAL_S, RateLimitedLog
 from ctdbpy.net.links.path_mtu import PathMtu, ProbeLost
@@ -293,11 +293,14 @@ class NodeLinks:
             except ProbeLost:
                 await self.path_mtu.report(peer)
             except HandshakeError as error:
-                self._security.handle_failure(peer, str(error))
+                self._security.handle_failure(peer, error)
                 self._publish_states()
             except HostError as error:
                 self._limited_log.log(f"cannot use the connection to node {peer.pnn}: {error}")
             except OSError as error:
+                if peer.refusal_reason:
+                    self._security.handle_absence(peer)
+                    self._publish_states()
                 reason = explain_errno(error.errno or errno.EIO, self._port)
                 # A host that is off causes these two errors in turns.
                 kind = "host down" if error.errno in (errno.ETIMEDOUT, errno.EHOSTUNREACH) else reason
@@ -402,7 +405,7 @@ class NodeLinks:
         peer = self._peers[pending.pnn]
         if pending.tls is None and self._security.is_required:
             self._pending.close(pending)
-            self._security.refuse(peer)
+            self._security.refuse(peer, SILENCE_REASON if pending.is_idle else "")
             self._publish_states()
             return
         if peer.incoming or not peer.outgoing:

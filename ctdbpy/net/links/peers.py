@@ -42,6 +42,8 @@ class LinkPeer:
     key_ids: tuple[str, ...] | None = None
     #: Why the link is refused, if TLS is required and not possible.
     refusal_reason: str = ""
+    #: That is because this node's own handshake with it has failed.
+    has_failed_handshake: bool = False
     #: For `net.links.path_mtu`: what is known about large packets, and how many probes in a row have failed.
     mtu_fault: MtuFault = field(default_factory=MtuFault)
     failed_probes: int = 0

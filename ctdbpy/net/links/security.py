@@ -7,10 +7,10 @@ import socket
 from collections.abc import Callable, Iterable
 
 from ctdbpy.net.links.connector import dial_tls
-from ctdbpy.net.links.handshakes import NO_TLS_REASON, wait_for_ready
+from ctdbpy.net.links.handshakes import NO_TLS_REASON, NoAnswer, wait_for_ready
 from ctdbpy.net.links.log_rate_limit import UNTRUSTED_LOG_INTERVAL_S, RateLimitedLog
 from ctdbpy.net.links.peers import LinkPeer
-from ctdbpy.net.links.tls import TlsConnection
+from ctdbpy.net.links.tls import HandshakeError, TlsConnection
 from ctdbpy.wire.cluster_keys import LINK, ClusterKey
 from ctdbpy.wire.link_security import LinkSecurity, LinkStates, key_ids_text, parse_key_ids
 
@@ -77,13 +77,24 @@ class TlsPolicy:
         """The keys shared with a peer, in order of preference; all keys if none is known to be shared."""
         return tuple(key for key in self.keys if key[0] in (peer.key_ids or ())) or self.keys
 
-    def handle_failure(self, peer: LinkPeer, reason: str) -> None:
+    def handle_failure(self, peer: LinkPeer, error: HandshakeError) -> None:
         """After a failed handshake, retry at once without TLS, if that is allowed."""
+        reason = str(error)
         if self.is_required:
-            self.refuse(peer, reason)
+            if isinstance(error, NoAnswer) and self.shares_key(peer):
+                # It has had the key, so its silence says nothing about TLS.
+                self._limited_log.log(f"cannot connect to node {peer.pnn} at {peer.address}: {reason}")
+            else:
+                self.refuse(peer, reason)
+                peer.has_failed_handshake = True
             return
         peer.key_ids, peer.next_try_s = (), 0.0
         self._limited_log.log(f"the link to node {peer.pnn} at {peer.address} is unencrypted: {reason}")
+
+    def handle_absence(self, peer: LinkPeer) -> None:
+        """Nothing listens at a node's address any more, so its last handshake is no longer the problem."""
+        if peer.has_failed_handshake:
+            peer.refusal_reason, peer.has_failed_handshake = "", False
 
     # -- exchanging key ids -------------------------------------------------------------------
 
@@ -108,7 +119,7 @@ class TlsPolicy:
     def refuse(self, peer: LinkPeer, reason: str = "") -> None:
         """Record and log that a link is refused because TLS is required."""
         reason = reason or (NO_TLS_REASON if self.keys else "this node has no cluster key")
-        peer.refusal_reason = reason
+        peer.refusal_reason, peer.has_failed_handshake = reason, False
         self._limited_log.log(
             f"refused the link with node {peer.pnn} ({peer.address}): {reason}; 'link security' is 'require'",
             UNTRUSTED_LOG_INTERVAL_S,

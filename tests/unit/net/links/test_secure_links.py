@@ -10,7 +10,7 @@ import socket
 import pytest
 
 from ctdbpy.net.links import node_links
-from ctdbpy.net.links.handshakes import NO_TLS_REASON
+from ctdbpy.net.links.handshakes import NO_TLS_REASON, SILENCE_REASON
 from ctdbpy.net.links.listener import listen
 from ctdbpy.net.links.tls import TlsConnection
 from ctdbpy.wire.cluster_keys import LINK, ClusterKey
@@ -239,3 +239,24 @@ def test_the_end_of_a_secure_connection_is_told() -> None:
         server.do_handshake(client.pop_output())
         assert client.is_established and server.is_established
         assert server.decrypt(client.encrypt(b"a packet")) == b"a packet"
+
+
+@pytest.mark.parametrize("was_linked", [False, True])
+def test_a_node_that_is_paused_or_off_is_not_said_to_lack_tls(was_linked: bool) -> None:
+    network = Network(2)
+
+    async def scenario() -> None:
+        first = node(network, 0, KEY, security=LinkSecurity.REQUIRE)
+        if was_linked:
+            second = node(network, 1, KEY, security=LinkSecurity.REQUIRE)
+            await all_secure(first, second)
+            await second.die()
+            network.nodes.remove(second)
+        # The kernel accepts connections for a daemon that is paused.
+        with listen(network.addresses[1], network.port):
+            await first.until(lambda: any(SILENCE_REASON in line for line in first.logged))
+            await first.stays(lambda: not first.is_up, 0.1)
+            assert first.states.refused == (() if was_linked else ((1, SILENCE_REASON),))
+        await first.until(lambda: not first.states.refused)
+
+    network.run(scenario)
