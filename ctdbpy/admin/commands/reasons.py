@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 import heapq
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import ClassVar, Final
 
@@ -415,6 +415,7 @@ class AddressReason(Answer):
         hindrances: Why no node serves the address.
         repair: How to fix that.
         forwarded: Its SMB clients that have stayed on other nodes.
+        since_at: When it came to its node, or lost its last one, if that is known.
     """
 
     OLD: ClassVar[Mapping[str, str]] = {"node": "pnn"}
@@ -430,6 +431,7 @@ class AddressReason(Answer):
     repair: str | None = None
     name: str | None = None
     forwarded: tuple[ForwardedClients, ...] = ()
+    since_at: str | None = None
 
 
 @command("Cluster", Role.VIEW)
@@ -466,17 +468,28 @@ def _address_reason(connection: Connection, ip: PublicIp) -> AddressReason:
         info: PublicIpInfo = connection.ask(Control.GET_PUBLIC_IP_INFO, ip.address)
         if info.active_idx < len(info.ifaces):
             interface = info.ifaces[info.active_idx].name
+    pnn = None if node is None else node.pnn
+    decision = _fetch_decision(connection, ip.address.host)
     return AddressReason(
         address=ip.address.host,
-        node=None if node is None else node.pnn,
+        node=pnn,
         node_address=None if node is None else node.address.host,
         this_node=ip.pnn == connection.pnn,
         interface=interface,
-        decision=_fetch_decision(connection, ip.address.host),
-        unfit_nodes=tuple(
-            UnfitNode(each.pnn, flag_names(NodeFlag(each.flags))) for each in nodes if each.flags
-        ),
+        decision=decision,
+        unfit_nodes=tuple(_unfit_nodes(connection, nodes)),
+        since_at=decision.at if decision and decision.node == pnn else None,
     )
+
+
+def _unfit_nodes(connection: Connection, nodes: Sequence[NodeEntry]) -> Iterator[UnfitNode]:
+    report = connection.try_ask(Control.GET_REASONS, UNKNOWN_PNN) or ReasonReport()
+    suspended = {each.pnn for each in report.standing.entries if each.kind == SUSPENDED}
+    for each in nodes:
+        if each.flags:
+            yield UnfitNode(each.pnn, flag_names(NodeFlag(each.flags)))
+        elif each.pnn in suspended:
+            yield UnfitNode(each.pnn, _KINDS[SUSPENDED])
 
 
 def _fetch_decision(connection: Connection, address: str) -> Decision | None:

@@ -28,7 +28,7 @@ class AddressDetails(Answer):
     """Why an address is on its node, and what moving it would affect.
 
     Attributes:
-        hosts: Healthy nodes that could serve it.
+        hosts: Healthy nodes that could serve it, and are not suspended.
         connections: The known client connections.
         clients: The addresses of those clients, the busiest first.
         cuts_because: Why its SMB clients could not stay on their node in a move, if that is known.
@@ -53,7 +53,8 @@ def address_details(cluster: Cluster, *, address: str) -> AddressDetails:
     """Collect the placement reason, candidate nodes and clients of an address. Raises ClientError."""
     why = reasons.why_address(cluster, address=address)
     connection = cluster.connection
-    healthy = [node.pnn for node in nodes_of(connection) if not node.flags]
+    unfit = {each.node for each in why.unfit_nodes}
+    healthy = [node.pnn for node in nodes_of(connection) if node.pnn not in unfit]
     replies = connection.ask_each(
         Control.GET_PUBLIC_IP_INFO,
         SockAddr(why.address),

@@ -62,14 +62,16 @@ class PlacementReasons:
             if owner in placement.address.available_on and placement.pnn is not None:
                 # The owner could have served it, so the address belongs where the plan puts it.
                 owner = pnn
+            is_move = known is None or known.pnn != pnn or placement.is_move
             if placement.waits_for is not None:
                 # As its owner, that node gets the address in a later run, also of another leader.
                 if known is None or (known.text, _owner(known)) != (placement.reason, placement.waits_for):
-                    self.record_move(address, pnn, placement.reason, placement.waits_for)
-            elif known is None or known.pnn != pnn or placement.is_move:
+                    record = self.record_move if is_move else self._amend
+                    record(address, pnn, placement.reason, placement.waits_for)
+            elif known is None or is_move:
                 self.record_move(address, pnn, placement.reason, owner)
             elif owner != _owner(known):
-                self.record_move(address, pnn, known.text, owner)
+                self._amend(address, pnn, known.text, owner)
 
     def record_waits(self, waits: Mapping[str, str]) -> None:
         """Add to the reasons of these addresses what they wait for. All other addresses wait no longer."""
@@ -86,10 +88,18 @@ class PlacementReasons:
         By default that is its owner.
         """
         state = self._state
-        flags = 0 if owner is None or owner == pnn else owner + 1
-        reason = Reason(state.wall_us, pnn, state.pnn, flags, KIND, reason_text(why))
+        reason = Reason(state.wall_us, pnn, state.pnn, _owner_flags(pnn, owner), KIND, reason_text(why))
         self._store(address, reason)
         self._unsent[address] = reason
+
+    def _amend(self, address: str, pnn: int, why: str, owner: int | None) -> None:
+        """Change the reason or the owner of an address that stays. It keeps the time of its last move."""
+        known = self._reasons[address]
+        # The microsecond makes this reason the newer one for a node that has missed it.
+        reason = replace(
+            known, wall_us=known.wall_us + 1, flags=_owner_flags(pnn, owner), text=reason_text(why)
+        )
+        self._reasons[address] = self._unsent[address] = reason
 
     def reconcile(self) -> None:
         """Send new reasons to all nodes, and all reasons to newly connected nodes."""
@@ -160,6 +170,10 @@ class PlacementReasons:
         """The reason for one address, or for all (None)."""
         addresses = self._reasons if address is None else {address} & self._reasons.keys()
         return Placements(False, tuple(Placement(SockAddr(each), self._reasons[each]) for each in addresses))
+
+
+def _owner_flags(pnn: int, owner: int | None) -> int:
+    return 0 if owner is None or owner == pnn else owner + 1
 
 
 def _owner(reason: Reason) -> int | None:

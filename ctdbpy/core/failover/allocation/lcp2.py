@@ -139,7 +139,7 @@ def _place_unassigned(table: Assignment, distances: AddressDistances) -> Iterato
         position = costs.lowest.index(cost)
         index, pnn = costs.rows[position], pnns[costs.cheapest[position]]
         if len(table.addresses[index].available_on) == 1:
-            table.place(index, pnn, f"only node {pnn} can serve it")
+            table.place(index, pnn, f"only node {pnn} could take it then")
         else:
             table.place(index, pnn, f"node {pnn} has the fewest similar addresses")
         costs.drop(position)

@@ -158,7 +158,7 @@ def test_an_algorithm_number_that_upstream_does_not_know_means_lcp2(value: int, 
         (_table("1:1 2:0", 2), "stays on node 1"),
         (
             _table("1:-", 2, down={1: "disconnected"}, owners={"10.0.0.1": 1}),
-            "it belongs to node 1, which is disconnected; only node 0 can serve it",
+            "it belongs to node 1, which is disconnected; only node 0 could take it then",
         ),
         (_table("1:- 2:0", 2), "no node had it; node 1 has the fewest similar addresses"),
         (

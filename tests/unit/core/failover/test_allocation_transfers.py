@@ -170,7 +170,7 @@ def test_an_address_that_moves_is_released_before_it_is_taken() -> None:
     assert transfer.target == 1
     assert not may_take(transfer, [])
     assert may_take(transfer, [0])
-    assert transfer.reason == "node 0 is unhealthy; only node 1 can serve it"
+    assert transfer.reason == "node 0 is unhealthy; only node 1 could take it then"
 
 
 def test_an_address_on_two_nodes_leaves_one_of_them() -> None:

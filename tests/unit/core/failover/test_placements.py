@@ -12,7 +12,7 @@ from ctdbpy.wire.constants import UNKNOWN_PNN, NodeFlag
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.srvids import SRVID_PLACEMENTS
 from ctdbpy.wire.structures import Placement, Placements, PublicIp, Reason, SockAddr
-from tests.unit.core.addressed import ADDRESSES, Addressed
+from tests.unit.core.addressed import ADDRESSES, LINES, Addressed
 from tests.unit.core.fakes import of_kind
 
 ADDRESS = ADDRESSES[0]
@@ -126,3 +126,16 @@ def test_beyond_the_limit_the_oldest_reason_is_forgotten(monkeypatch: pytest.Mon
     cluster.give(1, MessageArrived(0, SRVID_PLACEMENTS, data))
     assert told(cluster, 1, "203.0.113.1") == reason
     assert told(cluster, 1, oldest.address.host) is None
+
+
+def test_an_address_that_gets_another_owner_but_stays_keeps_its_time() -> None:
+    cluster = Addressed(public_addresses=LINES[:1])
+    (first,) = cluster.holders()[ADDRESS]
+    cluster.ask(first, Control.DISABLE_NODE)
+    cluster.advance(5)
+    moved = told(cluster, first)
+    cluster.ask(first, Control.ENABLE_NODE)
+    cluster.advance(60)
+    stays = told(cluster, first)
+    assert moved is not None and stays is not None and moved.pnn == stays.pnn != first
+    assert moved.flags != stays.flags and 0 < stays.wall_us - moved.wall_us < 1000
