@@ -4,16 +4,16 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, fields, is_dataclass, replace
 from typing import Any, Final
 
 from ctdbpy.admin.commands.answers import Answer, Done, format_timestamp
 from ctdbpy.admin.commands.definition import Role, command
-from ctdbpy.client.connection import Connection
+from ctdbpy.client.connection import Connection, answer_of
 from ctdbpy.client.nodes import Cluster
-from ctdbpy.client.targets import poll_connected, resolve_node
-from ctdbpy.servers.smb.subject import READ_PATHS
+from ctdbpy.client.targets import poll_connected, resolve_node, short_timeout_s
+from ctdbpy.servers.smb.subject import READ_HOT_RECORDS, READ_PATHS
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.nodes import Timeval
 from ctdbpy.wire.statistics import DbStatistics, HotKey, LatencyCounter, Statistics, StatisticsList
@@ -70,7 +70,7 @@ class HotRecord(Answer):
 
 @dataclass(frozen=True, slots=True)
 class Activity(Answer):
-    """The counters of the nodes that reply promptly, and the hottest records of the queried node.
+    """The counters of the nodes that reply promptly, and their hottest records.
 
     To get a rate, divide the change of a counter between two answers by the change of `monotonic_s`.
     """
@@ -182,7 +182,7 @@ def activity(cluster: Cluster) -> Activity:
         at=format_timestamp(time.time_ns() // 1000),
         monotonic_s=time.monotonic(),
         nodes=tuple(_counters(pnn, found, smb_clients.get(pnn)) for pnn, found in stats_by_node.items()),
-        hot_records=with_paths(cluster.connection, hot_records(cluster.connection)),
+        hot_records=hot_records(cluster.connection, stats_by_node),
     )
 
 
@@ -203,17 +203,53 @@ def _counters(pnn: int, stats: Statistics, smb_clients: int | None) -> Counters:
     )
 
 
-def hot_records(connection: Connection) -> tuple[HotRecord, ...]:
-    """The records of all volatile databases that move most, the hottest first."""
-    # Imported here because it loads libtdb, which most commands do not need.
-    from ctdbpy.client import databases
+def hot_records(connection: Connection, others: Iterable[int] = ()) -> tuple[HotRecord, ...]:
+    """The records that move most on this node and on these others, the hottest first.
 
-    records: list[HotRecord] = []
+    A node knows only the records that come to it. Each other node with hot records starts a process.
+    """
+    # Imported here because they load libtdb, which most commands do not need.
+    from ctdbpy.client import databases
+    from ctdbpy.runtime.node_actions import ask_nodes
+
+    timeout_s = short_timeout_s(connection)
+    by_node: dict[int, list[HotRecord]] = {pnn: [] for pnn in (connection.pnn, *others)}
+    answering = list(by_node)
     for database in databases.list_databases(connection, connection.pnn):
         if database.is_volatile:
-            stats: DbStatistics = connection.ask(Control.GET_DB_STATISTICS, database.db_id)
-            records += to_hot_records(database.name, stats.hot_keys)
-    return tuple(sorted(records, key=lambda each: -each.hops)[:_HOT_MAX])
+            replies = connection.controls(
+                Control.GET_DB_STATISTICS, database.db_id, nodes=answering, timeout_s=timeout_s
+            )
+            answering = list(replies)
+            for pnn, reply in replies.items():
+                if reply.status == 0:
+                    stats: DbStatistics = answer_of(Control.GET_DB_STATISTICS, reply)
+                    by_node[pnn] += to_hot_records(database.name, stats.hot_keys)
+    hottest = {pnn: sorted(each, key=lambda one: -one.hops)[:_HOT_MAX] for pnn, each in by_node.items()}
+    found = list(with_paths(connection, hottest.pop(connection.pnn)))
+    if remote := [each for records in hottest.values() for each in records]:
+        pnns = [pnn for pnn in answering if hottest.get(pnn)]
+        arguments = {"records": [[each.database, each.key] for each in remote]}
+        answers, _errors = ask_nodes(connection, pnns, READ_HOT_RECORDS.name, arguments, timeout_s)
+        for rows in answers.values():
+            found += (
+                replace(each, path=path, rsn=rsn) for each, (path, rsn) in zip(remote, rows, strict=True)
+            )
+    return merge_hot_records(found)
+
+
+def merge_hot_records(records: Iterable[HotRecord]) -> tuple[HotRecord, ...]:
+    """One row for each record that several nodes may have reported, the hottest first."""
+    merged: dict[tuple[str, str], HotRecord] = {}
+    for each in records:
+        known = merged.get((each.database, each.key), each)
+        merged[each.database, each.key] = replace(
+            each,
+            hops=max(each.hops, known.hops),
+            path=each.path or known.path,
+            rsn=max(each.rsn or 0, known.rsn or 0),
+        )
+    return tuple(sorted(merged.values(), key=lambda each: -each.hops))
 
 
 def with_paths(

@@ -12,7 +12,7 @@ from itertools import pairwise
 from typing import Any, Final
 
 from ctdbpy.admin.commands.answers import Answer, format_timestamp
-from ctdbpy.admin.commands.counters import HotRecord, hot_records, with_paths
+from ctdbpy.admin.commands.counters import HotRecord, hot_records
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.client.targets import poll_connected
 from ctdbpy.wire.controls import Control
@@ -60,7 +60,7 @@ class Samples(Answer):
 
 @dataclass(frozen=True, slots=True)
 class Reading(Answer):
-    """Counters of the nodes that answered, and the hottest records of the local node."""
+    """Counters of the nodes that answered, and the hottest records of those that were asked."""
 
     at: str
     counters: Mapping[int, Statistics]
@@ -68,8 +68,11 @@ class Reading(Answer):
     hot_records: tuple[HotRecord, ...]
 
 
-def read(cluster: Cluster) -> Reading:
-    """Read the counters of all nodes."""
+def read(cluster: Cluster, *, before: Reading | None = None) -> Reading:
+    """Read the counters and hot records of all nodes.
+
+    before: The last reading. A node to which no record has migrated since then is not asked for hot ones.
+    """
     counters = poll_connected(cluster, Control.STATISTICS)
     # GET_CONNECTIONS blocks while the count equals its argument, so pass an impossible count.
     served = poll_connected(cluster, Control.GET_CONNECTIONS, 0xFFFFFFFF)
@@ -77,8 +80,13 @@ def read(cluster: Cluster) -> Reading:
         at=format_timestamp(time.time_ns() // 1000),
         counters=counters,
         clients={pnn: each.count for pnn, each in served.items()},
-        hot_records=with_paths(cluster.connection, hot_records(cluster.connection)),
+        hot_records=hot_records(cluster.connection, _busy_nodes(before, counters)),
     )
+
+
+def _busy_nodes(before: Reading | None, counters: Mapping[int, Statistics]) -> list[int]:
+    earlier = {pnn: each.node.reply_dmaster for pnn, each in before.counters.items()} if before else {}
+    return [pnn for pnn, each in counters.items() if each.node.reply_dmaster != earlier.get(pnn)]
 
 
 def sample(before: Reading, now: Reading) -> Sample:
@@ -130,7 +138,12 @@ def _latency_s(before: Statistics, after: Statistics) -> float | None:
 def moving_records(before: Reading, now: Reading) -> list[HotRecord]:
     """The hot records that moved between two readings. The daemon also lists those that once were hot."""
     rsns = {(each.database, each.key): each.rsn for each in before.hot_records}
-    return [each for each in now.hot_records if each.rsn and each.rsn != rsns.get((each.database, each.key))]
+    # A record that the earlier reading lacks may be an old one of a node that was not asked then.
+    return [
+        each
+        for each in now.hot_records
+        if each.rsn and each.rsn != rsns.get((each.database, each.key), each.rsn)
+    ]
 
 
 def describe_hot_record(record: HotRecord) -> dict[str, Any]:

@@ -279,7 +279,7 @@ class LiveFeed:
             self._broadcast(self._all_samples())
         before = None
         while True:
-            now = await self._try_query(graphs.read)
+            now = await self._try_query(graphs.read, before=before)
             if now is not None and before is not None:
                 sample = to_json_data(graphs.sample(before, now))
                 self._samples.append(sample)

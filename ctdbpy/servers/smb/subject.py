@@ -47,6 +47,7 @@ LIST_HOLDERS: Final = Action(
 )
 CLOSE_HANDLES: Final = Action("clients.close", lambda: actions.close_handles, script="50.samba")
 READ_PATHS: Final = Action("clients.paths", lambda: actions.read_paths, needs_trust=False)
+READ_HOT_RECORDS: Final = Action("clients.hot", lambda: actions.read_hot_records, needs_trust=False)
 
 INSPECT_SAMBA: Final = Action("samba.inspect", lambda: setup.inspect, script="50.samba", needs_trust=False)
 LIST_SHARES: Final = Action("shares.list", lambda: share_list.list_, script="50.samba", needs_trust=False)

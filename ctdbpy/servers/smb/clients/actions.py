@@ -275,6 +275,14 @@ def read_paths(node: Node, *, keys: list[str]) -> dict[str, str]:
         return hot_files.read_paths(daemon, keys)
 
 
+def read_hot_records(node: Node, *, records: list[list[str]]) -> list[tuple[str | None, int]]:
+    """For each database and key in hexadecimal: the path of its file, and the rsn of this node's copy."""
+    keys = [key for database, key in records if database in hot_files.FILE_DATABASES]
+    with node.connect(timeout_s=10.0) as daemon:
+        paths = hot_files.read_paths(daemon, keys)
+        return [(paths.get(key), hot_files.read_rsn(daemon, database, key)) for database, key in records]
+
+
 def _holding_handles(node: Node, status: SmbStatus) -> tuple[list[SmbOpen], set[int]]:
     """This node's handles that would lose something, and the pids that may have such a handle unlisted."""
     with node.connect(timeout_s=10.0) as daemon:
