@@ -6,7 +6,6 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, Final
 
-from ctdbpy.admin.commands.definition import DEFINITIONS, Command, loggable, parameters_of
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.nas.audit.comparison import compare
 from ctdbpy.nas.audit.model import Change
@@ -18,21 +17,16 @@ _WAIT_S: Final = 2.0
 _UNSHOWN: Final = ("wait", "handles")
 
 
-def record(cluster: Cluster, command: Command, arguments: Mapping[str, Any], done: str) -> None:
-    """Have a command recorded that has succeeded. done: The sentence of its answer."""
-    if not arguments.get("dry_run"):
-        submit(cluster.connection, [describe(command, arguments, done)], wait_s=_WAIT_S)
+def record(cluster: Cluster, audit: tuple[str, str], given: Mapping[str, Any], done: str) -> None:
+    """Have a command recorded that has succeeded. See `describe` for the arguments."""
+    if not given.get("dry_run"):
+        submit(cluster.connection, [describe(audit, given, done)], wait_s=_WAIT_S)
 
 
-def describe(command: Command, arguments: Mapping[str, Any], done: str) -> Change:
-    """The change, with the arguments that differ from their defaults."""
-    audit = DEFINITIONS[command].audit
-    assert audit is not None
+def describe(audit: tuple[str, str], given: Mapping[str, Any], done: str) -> Change:
+    """The change. audit: As in the command's definition. given: Its `given_arguments`. done: Its answer."""
     key, action = audit
-    defaults = {each.name: each.default for each in parameters_of(command)}
-    given = {
-        name: value
-        for name, value in loggable(command, arguments).items()
-        if value != defaults[name] and name not in _UNSHOWN and f"{{{name}}}" not in key
+    shown = {
+        name: value for name, value in given.items() if name not in _UNSHOWN and f"{{{name}}}" not in key
     }
-    return Change(key.format_map({**defaults, **arguments}), action, compare(None, given), done)
+    return Change(key.format_map(given), action, compare(None, shown), done)

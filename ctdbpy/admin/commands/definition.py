@@ -85,7 +85,7 @@ def command(
         question: Returns a more exact text than `confirm`, which stands in if this raises ClientError. It
             gets a function that runs a command, and the arguments.
         audit: For a change that no store records: its entry in the audit trail, as a format string over the
-            arguments, and its action.
+            required arguments, and its action.
         impact: The action of `ok_to_stop` that it amounts to. Its question then warns if service would end.
         names_holders: Its question also names the SMB locks and writers on its node.
         read_only: It changes nothing although it needs more than VIEW. So it is not audited, has no request
@@ -99,7 +99,7 @@ def command(
         name = method or function.__name__.title().replace("_", "")
         is_change = role is not Role.VIEW and not read_only
         if audit is not None:
-            function = _audited(function)
+            function = _audited(function, audit)
         DEFINITIONS[function] = Definition(
             service, name, role, is_change, confirm, secrets, impact, names_holders, question, audit
         )
@@ -108,14 +108,14 @@ def command(
     return register
 
 
-def _audited(function: _F) -> _F:
+def _audited(function: _F, audit: tuple[str, str]) -> _F:
     @wraps(function)
     def run(cluster: Any, **arguments: Any) -> Answer:
         answer = function(cluster, **arguments)
         # Imported here because it loads libtdb, which most commands do not need.
         from ctdbpy.admin.commands.auditing import record
 
-        record(cluster, run, arguments, getattr(answer, "done", ""))
+        record(cluster, audit, given_arguments(run, arguments), getattr(answer, "done", ""))
         return answer
 
     return cast(_F, run)
@@ -128,6 +128,12 @@ def loggable(function: Command, arguments: Mapping[str, Any]) -> dict[str, Any]:
         for name, value in arguments.items()
         if name not in DEFINITIONS[function].secrets and not isinstance(value, bytes)
     }
+
+
+def given_arguments(function: Command, arguments: Mapping[str, Any]) -> dict[str, Any]:
+    """The `loggable` arguments that differ from their defaults."""
+    defaults = {each.name: each.default for each in parameters_of(function)}
+    return {name: value for name, value in loggable(function, arguments).items() if value != defaults[name]}
 
 
 def description_of(documented: object) -> str:

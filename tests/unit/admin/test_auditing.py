@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 from ctdbpy.admin.commands import addresses, auditing, databases
-from ctdbpy.admin.commands.definition import DEFINITIONS, parameters_of
+from ctdbpy.admin.commands.definition import DEFINITIONS, REQUIRED, given_arguments, parameters_of
 from ctdbpy.admin.commands.table import COMMANDS
 from ctdbpy.nas.audit.model import Record
 
@@ -39,16 +39,17 @@ def test_each_change_of_the_cluster_is_recorded_or_has_a_reason():
     assert unaudited == STORED | EVENTS | UNRECORDED
 
 
-def test_each_entry_is_named_by_arguments_that_exist():
+def test_each_entry_is_named_by_required_arguments():
     for command, definition in DEFINITIONS.items():
         if definition.audit:
-            arguments = {each.name: "x" for each in parameters_of(command)}
-            assert "/" in auditing.describe(command, arguments, "done").key
+            arguments = {each.name: "x" for each in parameters_of(command) if each.default is REQUIRED}
+            assert "/" in auditing.describe(definition.audit, arguments, "done").key
 
 
 def test_a_record_has_the_options_that_were_given_and_no_secret():
     def text(command, **arguments):
-        return Record(1, 1, 0, "anna", "the web UI", auditing.describe(command, arguments, "done")).text
+        change = auditing.describe(DEFINITIONS[command].audit, given_arguments(command, arguments), "done")
+        return Record(1, 1, 0, "anna", "the web UI", change).text
 
     moved = text(addresses.move, address="192.0.2.9", node=0, now=False)
     assert moved == "address '192.0.2.9' moved by 'anna' with the web UI: node '0'; done"
