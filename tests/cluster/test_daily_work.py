@@ -4,14 +4,11 @@
 from __future__ import annotations
 
 import email.policy
-import json
 import re
 import subprocess
 import sys
-import threading
 import time
 from contextlib import contextmanager
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
 
@@ -23,6 +20,7 @@ from ctdbpy.lab.stack import StackSpec
 from tests.cluster.api_server import check_screens, login_link, open_page, see, submit
 from tests.cluster.sambas import NEWEST
 from tests.cluster.smb_sessions import open_file_in, writing
+from tests.cluster.webhooks import webhook
 
 pytestmark = [pytest.mark.release(large=True), pytest.mark.timeout(1800)]
 
@@ -66,25 +64,6 @@ def test_in_a_browser_a_new_user_gets_a_share_with_files_and_is_the_busiest(bed)
     assert not bed.lab.shell(
         "n0", f"journalctl | grep -rlF {PASSWORD} - /var/log/ctdb /var/lib/ctdb/scripts || :"
     )
-
-
-@contextmanager
-def webhook(bed):
-    class Handler(BaseHTTPRequestHandler):
-        def do_POST(self):
-            titles.append(json.loads(self.rfile.read(int(self.headers["Content-Length"])))["title"])
-            self.send_response(200)
-            self.end_headers()
-
-    titles = []
-    with bed.lab.network("c0"):
-        server = ThreadingHTTPServer(("", 8080), Handler)
-    with server:
-        threading.Thread(target=server.serve_forever, daemon=True).start()
-        try:
-            yield titles
-        finally:
-            server.shutdown()
 
 
 @contextmanager

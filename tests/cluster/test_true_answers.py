@@ -14,8 +14,7 @@ from ctdbpy.lab import wait_until
 from ctdbpy.lab.bed import Bed
 from ctdbpy.lab.clients import smb
 from ctdbpy.lab.services import PASSWORD, USER
-from tests.cluster.test_clients import _open
-from tests.cluster.test_daily_work import webhook
+from tests.cluster.webhooks import webhook
 
 pytestmark = [pytest.mark.release, pytest.mark.timeout(900)]
 
@@ -26,12 +25,16 @@ TARGET, LIMIT_S = "iqn.2026-11.test.lab:disks", 90
 def bed():
     with Bed(3, [], packages=["apprise"]) as bed:
         bed.add_users(USER)
-        bed.ctl("share add docs /cluster/docs")
+        bed.ctl("share add sales /cluster/sales")
         yield bed
 
 
 def answer(bed, line, host="n0"):
     return json.loads(bed.ctl(f"--json {line}", host, check=False))
+
+
+def open_file(client):
+    return client.call(smb.create("hot.db", smb.READ_AND_WRITE, smb.OPEN_IF, sharing=smb.SHARE_ALL)).handle
 
 
 def test_a_missing_file_is_a_problem_of_its_lun_and_of_iscsi_alone(bed):
@@ -72,13 +75,13 @@ def test_a_receivers_state_follows_its_tests_on_all_nodes(bed):
 
 
 def test_durable_handles_go_off_without_a_change_by_hand(bed):
-    assert "durable handles" in bed.ctl("share continuous docs --durable", check=False)
-    bed.ctl("share set docs --option 'durable handles=yes'")
-    bed.ctl("share continuous docs --durable --yes")
+    assert "durable handles" in bed.ctl("share continuous sales --durable", check=False)
+    bed.ctl("share set sales --option 'durable handles=yes'")
+    bed.ctl("share continuous sales --durable --yes")
     assert "durable" in bed.ctl("share list", "n1")
-    bed.ctl("share continuous docs --off")
+    bed.ctl("share continuous sales --off")
     assert "durable" not in bed.ctl("share list", "n1")
-    bed.ctl("share set docs --comment 'still managed'")
+    bed.ctl("share set sales --comment 'still managed'")
 
 
 def test_a_third_node_knows_of_a_contested_file_its_close_and_a_move(bed):
@@ -88,15 +91,15 @@ def test_a_third_node_knows_of_a_contested_file_its_close_and_a_move(bed):
     def contend():
         while not stop.wait(0.01):
             for client in clients:
-                client.call(smb.close(_open(client, "hot.db")))
+                client.call(smb.close(open_file(client)))
 
     with ExitStack() as stack:
         with bed.lab.network("c0"):
             clients = [
-                stack.enter_context(closing(smb.SmbConnection(holders[host][0], "docs", USER, PASSWORD)))
+                stack.enter_context(closing(smb.SmbConnection(holders[host][0], "sales", USER, PASSWORD)))
                 for host in ("n1", "n2")
             ]
-        _open(clients[0], "hot.db")
+        open_file(clients[0])
         with ThreadPoolExecutor(1) as pool:
             work = pool.submit(contend)
             try:
@@ -104,7 +107,7 @@ def test_a_third_node_knows_of_a_contested_file_its_close_and_a_move(bed):
             finally:
                 stop.set()
             work.result()
-        bed.ctl("close /cluster/docs/hot.db --yes", "n1")
+        bed.ctl("close /cluster/sales/hot.db --yes", "n1")
     bed.ctl(f"ip move {holders['n1'][0]} n2", "n1")
     bed.ctl("api grant viewer --token --role view -o /run/viewer", "n1")
 
