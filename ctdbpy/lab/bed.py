@@ -60,6 +60,7 @@ PACKAGES: Final = (
     "conntrack",
     "tgt",
     "acl",
+    "gpg",
 )
 KERNEL_NFS_PACKAGES: Final = ("nfs-kernel-server", "kmod")
 

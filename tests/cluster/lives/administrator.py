@@ -22,7 +22,7 @@ _TIMES_MAX = 4
 #: With these words a command may refuse what an interrupted run has done. The checkers find out if it has.
 _DONE = re.compile(
     r"already|\bexists\b|it is connected|"
-    r"no such|there is no|is deleted|was removed|cannot find the (user|share)"
+    r"no such|there is no (?!program)|is deleted|was removed|cannot find the (user|share)"
 )
 _NO_PASSWORD = re.compile(r"run 'ctdbctl (user password \w+)'")
 _UNCHANGED = "nothing was changed"
@@ -79,7 +79,8 @@ class Administrator:
             if _UNCHANGED not in answer:
                 if is_repeated and _DONE.search(answer):
                     return
-                is_repeated = True
+                # If the first run says so already, no earlier one can have done it.
+                is_repeated = is_repeated or not _DONE.search(answer)
             self.counts["refusals"] += 1
             if code == _USAGE_ERROR or "Traceback" in answer:
                 raise Failure(f"'ctdbctl {command.line}' does not work: {answer}")
