@@ -79,7 +79,8 @@ def test_the_checkers_notice_what_the_model_does_not_allow():
 
         uid = lab.shell("n0", "id -u user1").strip()
         admin.run("user remove user1 --yes")
-        assert "user1 has NO_LOGIN" in checkers.rights(lab.address("n0"))[0]
+        # Debian's smb.conf makes an unknown user a guest.
+        assert "user1 has NONE on home" in checkers.rights(lab.address("n0"))[0]
 
         admin.run(f"user add heir --uid {uid} --password-file -", stdin=PASSWORD)
         life.access.users["heir"] = User(PASSWORD)

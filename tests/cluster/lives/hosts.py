@@ -99,6 +99,8 @@ class Hosts(Bed):
 
     def type(self, host, argv, stdin, interruption=None):
         """Run a command. Returns its exit code, its output, and whether it was interrupted."""
+        # A shell's background job ignores SIGINT, and the command would inherit that.
+        argv = ["env", "--default-signal=INT", *argv]
         with tempfile.TemporaryFile(buffering=0) as keys, tempfile.TemporaryFile() as screen:
             keys.write(stdin.encode())
             keys.seek(0)
