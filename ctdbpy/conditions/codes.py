@@ -382,6 +382,13 @@ NODES_PARTITIONED: Final = _code(
     "Two nodes do not reach each other, although the leader reaches both. It has banned one of them.",
     "repair the private network between these nodes; the ban then ends by itself",
 )
+MAJORITY_NEEDS_DRAINED: Final = _code(
+    "majority_needs_drained",
+    _WARNING,
+    "only the leader can serve, because the majority needs the drained {peers:nodes}",
+    "A drained node votes only for the leader, so the other nodes have too few votes to serve.",
+    "resume a drained node, or start one that is off; the ban then ends by itself",
+)
 NOTE: Final = _code("note", _OK, "{text}", "A remark that needs no action.")
 REPORTED_TEXT: Final = _code(
     "reported_text",

@@ -208,6 +208,8 @@ class Drain:
         return record.terms if record else None
 
     def _run(self, terms: DrainTerms, record: Callable[[], str], *, force: bool) -> str:
+        if not force:
+            self._require_active_majority()
         self._check_takeover_possible(force=force)
         departure = self._new_departure()
         if not self._node().flags & NodeFlag.PERMANENTLY_DISABLED:
@@ -305,6 +307,19 @@ class Drain:
             if reason:
                 return f"node {self._pnn} may serve again after a restart: {error}"
         return ""
+
+    def _require_active_majority(self) -> None:
+        flags = {node.pnn: node.flags for node in self._cluster.nodes() if not node.flags & NodeFlag.DELETED}
+        quorum = impact.quorum_of(self._connection.pnn, profiles_of(self._connection))
+        if not (text := impact.describe_lone_leader(quorum, flags | {self._pnn: NodeFlag.STOPPED})):
+            return
+        assert quorum is not None
+        for pnn in sorted(quorum.rule.voters & flags.keys()):
+            if flags[pnn] & NodeFlag.DISCONNECTED:
+                text += f"; node {pnn} is off: start it, or run 'ctdbctl node remove {pnn}' if it is lost"
+            elif flags[pnn] & NodeFlag.INACTIVE:
+                text += f"; node {pnn} is out of service: run 'ctdbctl node resume {pnn}'"
+        raise NeedsForce(f"cannot drain node {self._pnn}: {text}", "to drain it anyway")
 
     def _check_takeover_possible(self, *, force: bool) -> None:
         """Check that other nodes can serve every address of this node."""

@@ -17,7 +17,7 @@ from ctdbpy.client.names import node_sites, node_texts
 from ctdbpy.client.nodes import Cluster, connected
 from ctdbpy.client.quorum import arbiter_views, profiles_of
 from ctdbpy.conditions import codes
-from ctdbpy.core.quorum import ARBITER, QuorumConfig, parse_quorum_config
+from ctdbpy.core.quorum import ARBITER, Quorum, QuorumConfig, QuorumRule, parse_quorum_config
 from ctdbpy.diagnosis.checks.findings import format_nodes
 from ctdbpy.diagnosis.health.reasons import condition_of
 from ctdbpy.wire.constants import UNKNOWN_PNN, Capability, ControlFlag, NodeFlag
@@ -60,6 +60,8 @@ class NodeFacts:
     not_served: frozenset[str] = frozenset()
     #: See `Profile.awaits_domain`.
     awaits_domain: bool = False
+    #: See `Profile.falls_back_to_lock`.
+    falls_back_to_lock: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,7 +83,7 @@ def collect(connection: Connection) -> ClusterFacts:
     )
     roles = connection.ask_each(Control.GET_CAPABILITIES, nodes=connected(entries), timeout_s=_TIMEOUT_S)
     known = connection.ask_each(Control.GET_PUBLIC_IPS, nodes=roles, timeout_s=_TIMEOUT_S)
-    quorum = parse_quorum_config(profiles.get(connection.pnn, Profile(0)).get("agreement"))
+    quorum = quorum_of(connection.pnn, profiles)
     report = connection.try_ask(Control.GET_REASONS, UNKNOWN_PNN) or ReasonReport()
     leader = connection.try_ask(Control.GET_LEADER)
     is_pinned = leader in known and connection.ask(Control.GET_TUNABLE, "NoIPTakeover", destnode=leader)
@@ -103,8 +105,14 @@ def collect(connection: Connection) -> ClusterFacts:
             has_arbiter=pnn in arbiters and arbiters[pnn].status.can_vote,
             not_served=_not_served(pnn, report),
             awaits_domain=profile.awaits_domain,
+            falls_back_to_lock=profile.falls_back_to_lock,
         )
     return ClusterFacts(nodes, quorum, leader != UNKNOWN_PNN)
+
+
+def quorum_of(pnn: int, profiles: Mapping[int, Profile]) -> QuorumConfig | None:
+    """The quorum that this node goes by. None if it reports none, as ctdbd."""
+    return parse_quorum_config(profiles.get(pnn, Profile(pnn)).get("agreement"))
 
 
 def describe_manager(connection: Connection, pnn: int) -> str:
@@ -138,12 +146,34 @@ def _not_served(pnn: int, report: ReasonReport) -> frozenset[str]:
 
 def after(facts: ClusterFacts, pnns: Collection[int], action: str, address: str = "") -> ClusterFacts:
     """The cluster after one of ACTIONS on these nodes or, with an `address`, after they give that up."""
+    if action == "shutdown" and not address:
+        facts = replace(facts, quorum=_quorum_after_shutdown(facts, pnns))
     for pnn in pnns:
         if address:
             facts = without_addresses(facts, pnn, {address})
         else:
             facts = _changed(facts, pnn, flags=facts.nodes[pnn].flags | ACTIONS[action], held=frozenset())
     return facts
+
+
+def _quorum_after_shutdown(facts: ClusterFacts, pnns: Collection[int]) -> QuorumConfig | None:
+    """The nodes may change to the cluster lock before a majority leaves (`core.membership.departures`)."""
+    config, voters = facts.quorum, _connected_at_main_site(facts)
+    if config is None or config.next_rule or config.is_met_by(voters.keys() - set(pnns)):
+        return config
+    # That change is a recovery, so it needs a majority of active nodes.
+    active = [pnn for pnn, each in voters.items() if not each.flags & NodeFlag.INACTIVE]
+    if config.is_met_by(active) and all(each.falls_back_to_lock for each in voters.values()):
+        return replace(config, rule=QuorumRule(Quorum.LOCK, config.rule.members))
+    return config
+
+
+def _connected_at_main_site(facts: ClusterFacts) -> dict[int, NodeFacts]:
+    return {
+        pnn: each
+        for pnn, each in facts.nodes.items()
+        if not (each.remote_site or each.flags & NodeFlag.DISCONNECTED)
+    }
 
 
 def without_addresses(facts: ClusterFacts, pnn: int, addresses: set[str]) -> ClusterFacts:
@@ -189,7 +219,7 @@ def _outages(then: ClusterFacts) -> Iterator[tuple[str, str]]:
     from ctdbpy.core.records.rosters import nodes_to_wait_for, parse_data_status
 
     main = {pnn: each for pnn, each in then.nodes.items() if not each.remote_site}
-    up = {pnn: each for pnn, each in main.items() if not each.flags & NodeFlag.DISCONNECTED}
+    up = _connected_at_main_site(then)
     members = {pnn: each for pnn, each in up.items() if not each.flags & NodeFlag.INACTIVE}
     has_arbiter = any(each.has_arbiter for each in up.values())
     for rule in then.quorum.rules if then.quorum else ():
@@ -213,8 +243,23 @@ def _outages(then: ClusterFacts) -> Iterator[tuple[str, str]]:
         yield "lock", f"no remaining node can take the cluster lock (node {pnn}: {faults[pnn]})"
 
 
+def describe_lone_leader(quorum: QuorumConfig | None, flags: Mapping[int, int]) -> str:
+    """Why only the leader could serve if the nodes had these flags; "" if others could, too.
+
+    Source: `core.leader.stopped_voters`.
+    """
+    voters = {pnn: each for pnn, each in flags.items() if quorum and pnn in quorum.rule.voters}
+    up = {pnn for pnn, each in voters.items() if not each & NodeFlag.DISCONNECTED}
+    active = {pnn for pnn, each in voters.items() if not each & NodeFlag.INACTIVE}
+    if quorum is None or len(active) < 2 or quorum.is_met_by(active) or not quorum.is_met_by(up):
+        return ""
+    return "only the leader could serve, because the majority would need a drained or banned node"
+
+
 def _losses(now: ClusterFacts, then: ClusterFacts) -> Iterator[tuple[str, str]]:
     """What is lost although the cluster goes on."""
+    if text := describe_lone_leader(then.quorum, {pnn: each.flags for pnn, each in then.nodes.items()}):
+        yield "majority", text
     healthy = [each for each in then.nodes.values() if not each.flags]
     lost_sites = {each.remote_site for each in now.nodes.values() if not each.flags}
     lost_sites -= {each.remote_site for each in healthy}

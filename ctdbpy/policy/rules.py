@@ -88,6 +88,14 @@ BAN_FOR_CUT_LINK: Final = Rule(
     look_alike="their link is silent within `PauseTolerance`",
     limits={"grace_s": 2, "hold_s": 5, "hold_max_s": 60},
 )
+BAN_FOR_DRAINED_MAJORITY: Final = Rule(
+    purpose=Purpose.FAILOVER,
+    scope=Scope.NODE,
+    step="All nodes but the leader are banned",
+    evidence="the [majority](../concepts/quorum.md#a-majority) needs drained nodes",
+    end="enough nodes are resumed or started",
+    look_alike="a node is stopped because it shuts down",
+)
 BAN_FOR_FAILURES: Final = Rule(
     purpose=Purpose.FAILOVER,
     scope=Scope.NODE,

@@ -166,6 +166,11 @@ class Profile(Structure):
         return self.get("manager") == "pacemaker"
 
     @property
+    def falls_back_to_lock(self) -> bool:
+        """It makes the cluster lock the quorum before a majority shuts down."""
+        return self.get("fallback") == "lock"
+
+    @property
     def quorum(self) -> str:
         """The quorum that it needs in order to serve."""
         return self.get("quorum")

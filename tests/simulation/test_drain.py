@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+from contextlib import contextmanager
 from types import SimpleNamespace
 from unittest import mock
 
@@ -50,14 +51,22 @@ class SimSocket:
         return data
 
 
-def take_out(site, node, *, force=False):
-    """Disable and stop the node as a drain does, from the last follower. Returns the progress texts."""
-    clock, texts = SimpleNamespace(monotonic=lambda: site.world.now_s, time=lambda: site.world.now_s), []
+@contextmanager
+def connected_to(node):
+    """A tool's connection to this node, in virtual time."""
+    clock = SimpleNamespace(monotonic=lambda: node.world.now_s, time=lambda: node.world.now_s)
     with pytest.MonkeyPatch.context() as patch:
         for module in (connection, nodes, drain, departure):
             patch.setattr(module, "time", clock)
-        with mock.patch("socket.socket", return_value=SimSocket(site.followers[-1])):
+        with mock.patch("socket.socket", return_value=SimSocket(node)):
             client = connection.Connection("simulated")
+        yield client
+
+
+def take_out(site, node, *, force=False):
+    """Disable and stop the node as a drain does, from the last follower. Returns the progress texts."""
+    texts = []
+    with connected_to(site.followers[-1]) as client:
         tool = drain.Drain(client, node.pnn, lambda progress: texts.append(progress.text))
         was_disabled = bool(tool._node().flags & NodeFlag.PERMANENTLY_DISABLED)
         terms = departure.new_terms(1.0, gives_up=False, was_disabled=was_disabled)

@@ -104,6 +104,7 @@ def own_profile(state: State) -> Profile:
         "manager": "pacemaker" if state.config.is_under_agent else "",
         "paused": "yes" if state.is_cluster_paused else "",
         "retiring": "yes" if state.is_retiring else "",
+        "fallback": "lock" if state.config.falls_back_to_lock else "",
         "arbiter": _arbiter_field(state),
         "unfenced": " ".join(map(str, state.pending_fences)),
         "generations": " ".join(map(str, generations)) if state.policy.lock_is_quorum else "",

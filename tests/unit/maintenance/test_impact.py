@@ -3,6 +3,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 
 from ctdbpy.core.quorum import QuorumConfig
@@ -15,6 +17,7 @@ REMOTE = NodeFacts(remote_site="branch")
 HOLDER = NodeFacts(held=frozenset({"192.0.2.1"}), available=frozenset({"192.0.2.1"}))
 STANDBY = NodeFacts(available=HOLDER.held)
 LACKS_A, LACKS_B = NodeFacts(not_served=frozenset("A")), NodeFacts(not_served=frozenset("B"))
+FALLS_BACK = NodeFacts(falls_back_to_lock=True)
 ALONE = NodeFacts(data_status="running 7 2 0")
 BEHIND = NodeFacts(NodeFlag.STOPPED, data_status="stored 7 1 0-1")
 
@@ -30,6 +33,21 @@ BEHIND = NodeFacts(NodeFlag.STOPPED, data_status="stored 7 1 0-1")
         ("majority 0-2", [UP, STOPPED, STOPPED], "stop", ["no_node"]),
         ("majority 0-2", [UP, STOPPED, OFF], "disable", ["no_node"]),
         ("majority 0-2", [UP, UP, OFF, REMOTE], "shutdown", ["majority"]),
+        ("majority 0-2", [FALLS_BACK, FALLS_BACK, OFF], "shutdown", []),
+        ("majority 0-2", [FALLS_BACK, UP, OFF], "shutdown", ["majority"]),
+        ("majority 0-2", [FALLS_BACK, replace(FALLS_BACK, lock_fault="hangs"), OFF], "shutdown", ["lock"]),
+        (
+            "majority 0-2",
+            [replace(FALLS_BACK, flags=NodeFlag.STOPPED), FALLS_BACK, OFF],
+            "shutdown",
+            ["majority"],
+        ),
+        ("majority 0-3", [UP, UP, UP, UP], "stop", []),
+        ("majority 0-3", [UP, UP, UP, STOPPED], "stop", ["majority"]),
+        ("majority 0-3", [UP, UP, UP, STOPPED], "shutdown", ["majority"]),
+        ("majority 0-3", [UP, UP, UP, OFF], "stop", ["majority"]),
+        ("majority 0-4", [UP, UP, UP, UP, STOPPED], "stop", []),
+        ("lock 0-3", [UP, UP, UP, STOPPED], "stop", []),
         ("lock 0-1 > majority 0-2", [UP, UP, OFF], "shutdown", ["majority"]),
         ("lock 0-1", [UP, UP], "shutdown", []),
         ("lock 0-1", [UP, UNHEALTHY], "shutdown", ["no_node"]),
