@@ -8,6 +8,7 @@ from dataclasses import replace
 import pytest
 
 from ctdbpy.core.procedures import Promise
+from ctdbpy.core.records.histories import Renumbering, renumbered_history
 from ctdbpy.core.recovery.joint_quorum import JointQuorum
 from ctdbpy.sim.checkers.invariants import persistent_value
 from ctdbpy.sim.cluster import SimCluster
@@ -108,6 +109,19 @@ def test_the_node_that_went_down_first_waits_for_its_peer() -> None:
     stage, first, _last = after_one_another()
     first.boot()
     assert "waiting for node 0," in stage.waits(first)
+    assert stage.end() == [[], []]
+
+
+def test_a_renumbered_node_waits_although_it_has_the_number_of_the_last_one() -> None:
+    stage, first, last = after_one_another()
+    disks = {first: last.local_disk, last: first.local_disk}
+    for node, other in ((first, last), (last, first)):
+        # As `daemon.files.renumbering` does at the next start.
+        disks[node].history = renumbered_history(disks[node].history, Renumbering(other.pnn, 1))
+        node.quorum_config = ""
+        stage.disks.replace_disk(node, disks[node], misleads=False)
+    last.boot()
+    assert f"waiting for node {first.pnn}," in stage.waits(last)
     assert stage.end() == [[], []]
 
 
