@@ -371,7 +371,7 @@ LINK_FLAPPING: Final = _code(
 DAEMON_FLAPPING: Final = _code(
     "daemon_flapping",
     _WARNING,
-    "its daemon ended {times} in the last minute; its log says why",
+    "its daemon ended {times} within a minute; its log says why",
     "The node's daemon keeps exiting, so the leader holds the node back.",
     "see the log of that node",
 )

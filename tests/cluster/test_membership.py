@@ -303,7 +303,7 @@ def test_a_flapping_link_does_not_stop_the_others_each_time(begin: Begin) -> Non
             # The first ban is the longest. A later one only covers the rest of the wait.
             said = scene.cluster.lab.run(leader, ["ctdbctl", "why", number], timeout_s=30).stdout
     assert scene.count(leader, "recovery done in") <= 4, "five flaps are two recoveries each, if nobody waits"
-    scene.tells(leader, f"node {number} is banned for .* its link broke [0-9]+ times in the last minute")
+    scene.tells(leader, f"node {number} is banned for .* its link broke [0-9]+ times within a minute")
     assert "switch port and duplex" in said and "it is taken back in " in said, said
     scene.check()
 

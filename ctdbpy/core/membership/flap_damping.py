@@ -333,12 +333,13 @@ class FlapDamping:
         return {pnn: max(1, round(min(remaining_s, limit_s))) for pnn, remaining_s in waits.items()}
 
     def _ban_reason(self, pnn: int) -> Condition:
-        history, now_s = self._histories[pnn], self._state.now_s
+        history = self._histories[pnn]
         if history.recovery_error:
             return history.cause.condition(f"{_RECOVERY_FAILED}: {history.recovery_error}")
-        number = sum(now_s - each < REPORT_WINDOW_S for each in history.breaks_s)
+        # The node may have been away for long since.
+        number = sum(history.breaks_s[-1] - each < REPORT_WINDOW_S for each in history.breaks_s)
         times = "once" if number == 1 else f"{number} times"
         if history.has_exited:
             return codes.DAEMON_FLAPPING(times=times)
         what = "too many of its packets were lost" if history.was_suspended else "its link broke"
-        return codes.LINK_FLAPPING(losses=f"{what} {times} in the last minute")
+        return codes.LINK_FLAPPING(losses=f"{what} {times} within a minute")

@@ -11,6 +11,7 @@ import pytest
 from ctdbpy.core.effects import JobKind
 from ctdbpy.core.inputs import ShutdownRequested, TimeElapsed
 from ctdbpy.core.state import Quorum
+from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.structures import BanState
@@ -59,6 +60,15 @@ def test_a_node_that_comes_and_goes_waits_longer_each_time() -> None:
         agree(cluster, 1, 2)
         cluster.advance(seconds + 1)
         agree(cluster, 0, 1, 2)
+
+
+def test_the_reason_counts_the_failures_of_a_node_that_was_away_for_long() -> None:
+    cluster = running()
+    leave(cluster, 0)
+    cluster.advance(1)
+    leave(cluster, 0, seconds=70)
+    cluster.advance(0.1)
+    assert b"its link broke 2 times within a minute" in cluster.ask(0, Control.GET_REASONS, U32.pack(0))[1]
 
 
 @pytest.mark.release
