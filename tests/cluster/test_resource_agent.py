@@ -9,6 +9,7 @@ from __future__ import annotations
 import os
 import re
 import subprocess
+import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 
@@ -43,12 +44,16 @@ def agent(lab: Lab, host: str, action: str, **parameters: str) -> subprocess.Com
 @pytest.fixture
 def lab(request: pytest.FixtureRequest) -> Iterator[Lab]:
     with Lab(nodes=getattr(request, "param", 2), clients=0) as lab:
-        nodes = "".join(f"{lab.address(host, 'private')}\n" for host in lab.nodes)
-        for host in lab.nodes:
-            install(lab, host)
-            etc = lab.path(host, "/etc/ctdb")
-            (etc / "nodes").write_text(nodes)
+        prepare(lab, "ctdbpy")
         yield lab
+
+
+def prepare(lab: Lab, flavour: str) -> None:
+    nodes = "".join(f"{lab.address(host, 'private')}\n" for host in lab.nodes)
+    for host in lab.nodes:
+        if flavour == "ctdbpy":
+            install(lab, host)
+        lab.path(host, "/etc/ctdb/nodes").write_text(nodes)
 
 
 def on_all(lab: Lab, action: str) -> list[int]:
@@ -189,3 +194,57 @@ def test_our_settings_outlast_the_agent_and_a_node_without_a_quorum_fails_its_mo
     assert agent(lab, "n1", "start").returncode == OK
     commits(lab, "n0", "back")
     assert agent(lab, "n0", "monitor").returncode == OK
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("flavour", ["debian", "ctdbpy"])
+def test_the_steps_of_pacemaker_with_both_daemons(flavour: str) -> None:
+    """Source: the table in docs/reference/deployers.md."""
+    with Lab(nodes=3, clients=0) as lab:
+        prepare(lab, flavour)
+        assert on_all(lab, "start") == [OK] * 3
+        assert on_all(lab, "monitor") == [OK] * 3
+        commits(lab, "n0", "started")
+
+        lab.shell("n2", "kill -KILL $(cat /run/ctdb/ctdbd.pid)")
+        wait_for_monitor(lab, "n2", NOT_RUNNING)
+        restart(lab, "n2")
+        commits(lab, "n2", "after a crash")
+
+        lab.shell("n2", "ctdb stop")
+        assert agent(lab, "n2", "monitor").returncode == FAILED
+        restart(lab, "n2")
+        assert agent(lab, "n2", "monitor").returncode == OK
+        commits(lab, "n2", "after a stop")
+
+        leader = "n" + lab.shell("n0", "ctdb leader").strip()
+        alone, other = (host for host in lab.nodes if host != leader)
+        for host in (leader, other):
+            lab.silence(alone, host)
+            lab.silence(host, alone)
+        if flavour == "ctdbpy":
+            wait_for_monitor(lab, alone, FAILED)
+        else:
+            until_s = time.monotonic() + 2 * STRANDED_AFTER_S
+            while time.monotonic() < until_s:
+                assert agent(lab, alone, "monitor").returncode == OK
+        assert agent(lab, leader, "monitor").returncode == OK
+        for host in lab.nodes:
+            lab.unsilence(host)
+        wait_for_monitor(lab, alone, OK)
+        lab.wait_for(alone, "ctdb nodestatus all")
+        commits(lab, alone, "back")
+
+        for host in (other, leader):
+            assert agent(lab, host, "stop").returncode == OK
+        commits(lab, alone, "alone")
+        assert agent(lab, alone, "monitor").returncode == OK
+
+
+def wait_for_monitor(lab: Lab, host: str, code: int) -> None:
+    wait_until(
+        f"the monitor of {host} exits with {code}",
+        lambda: agent(lab, host, "monitor").returncode == code,
+        timeout_s=LIMIT_S,
+        pause_s=1,
+    )
