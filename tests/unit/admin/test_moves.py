@@ -8,7 +8,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from ctdbpy.admin.commands import addresses, forwarded
+from ctdbpy.admin.commands import addresses, auditing, forwarded
 from ctdbpy.admin.commands.answers import Holder
 from ctdbpy.admin.commands.forwarded import ForwardedClients
 from ctdbpy.maintenance import holders
@@ -48,6 +48,8 @@ class Site:
         )
         monkeypatch.setattr(forwarded, "collect", lambda _: self.stays)
         monkeypatch.setattr(forwarded, "cut", lambda *_: self.stays.clear())
+        self.recorded = []
+        monkeypatch.setattr(auditing, "submit", lambda _, changes, wait_s: self.recorded.extend(changes))
 
     def _move(self, *_arguments, keeps_clients=True):
         self.steps.append("moved")
@@ -73,6 +75,7 @@ def test_clients_that_stay_are_counted_without_a_warning(site, command):
     answer = command(site)
     assert "1 SMB client stays on node 0" in answer.done
     assert (answer.warning, answer.holders, site.steps) == (None, (), ["moved"])
+    assert [each.reason for each in site.recorded] == [answer.done]
 
 
 @pytest.mark.parametrize("command", [Site.move, Site.distribute])
