@@ -85,10 +85,12 @@ def end_attempts(values: Values) -> None:
 def check_directory(node: Node, directory: Path) -> None:
     """Raise ClientError unless backups are safe there.
 
-    A missing directory is not created: its file system may not be mounted.
+    A missing directory is not created, except the node's own: its file system may not be mounted.
     """
     cannot = f"cannot use '{directory}'"
     try:
+        if directory == catalogue.local_directory(node):
+            directory.mkdir(mode=0o700, exist_ok=True)
         status = directory.stat()
     except FileNotFoundError:
         raise ClientError(f"{cannot}: mount its file system, or create it with 'mkdir -m 700'") from None

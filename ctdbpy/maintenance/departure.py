@@ -143,8 +143,8 @@ class Departure:
         return bool(flags & NodeFlag.STOPPED)
 
     def check_not_called_off(self, terms: DrainTerms) -> None:
-        """Raises GaveUp if an administrator has given the drain up."""
-        if self._current(terms).is_called_off:
+        """Raises GaveUp if an administrator has given the drain up before the node was stopped."""
+        if self._current(terms).is_called_off and not self.is_stopped():
             raise GaveUp(f"an administrator has given up the drain of node {self._pnn}")
 
     def describe_cuts(self) -> str:

@@ -236,8 +236,7 @@ class Drain:
             departure.wait(terms)
             if served is not None and served.count:
                 self._let_clients_reconnect()
-            if not departure.is_stopped():
-                departure.check_not_called_off(terms)
+            departure.check_not_called_off(terms)
         except GaveUp as error:
             then = self._give_up(terms)
             raise GaveUp("; ".join(filter(None, [str(error), then, departure.describe_cuts()]))) from None

@@ -123,7 +123,7 @@ def test_an_administrator_who_has_set_up_nothing_gets_backups_that_can_be_verifi
         (0, 1, 2),
         True,
     )
-    verify = f"echo {PASSPHRASE} >/root/key; ctdbctl backup verify {shared.file} --secrets /root/key"
+    verify = f"echo {PASSPHRASE} >/tmp/key; ctdbctl backup verify {shared.file} --secrets /tmp/key"
     assert "is sound" in bed.lab.shell("n1", verify)
 
     api.backups.schedule(directory="/cluster/backups", time="04:30", keep=3)
@@ -131,6 +131,8 @@ def test_an_administrator_who_has_set_up_nothing_gets_backups_that_can_be_verifi
         "a nightly one", lambda: [e for e in api.backups.list().backups if e.is_nightly and e.is_complete]
     )
     assert "each night at 04:30; the newest 3 stay" in bed.ctl("backup list", "n2")
+    api.backups.schedule()
+    assert api.backups.list().schedule == "each night at 04:30; the newest 3 stay"
     api.backups.unschedule()
     assert not api.backups.list().schedule
 

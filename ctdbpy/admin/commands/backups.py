@@ -166,8 +166,8 @@ def schedule(
     if keep is not None:
         options["CTDB_BACKUP_KEEP"] = str(keep)
     text = _with_options(file.text, file.source, options)
-    if not (without_secrets or passphrase or run_here(cluster, HAS_KEY)):
-        raise InvalidArgument("cannot schedule backups: give a passphrase, or leave the secrets out")
+    if not (without_secrets or passphrase):
+        _require_key(cluster)
 
     directory = run_here(cluster, PREPARE_DIRECTORY, directory=directory)
     text = _with_options(text, file.source, {"CTDB_BACKUP_DIR": directory})
@@ -204,6 +204,14 @@ def _with_options(text: str, source: str, options: Mapping[str, str]) -> str:
     except ConfigError as error:
         raise InvalidArgument(str(error)) from None
     return text
+
+
+def _require_key(cluster: Cluster) -> None:
+    has_key = require_all(run_on_nodes(cluster.connection, connected(cluster.nodes()), HAS_KEY))
+    if lacking := [pnn for pnn in sorted(has_key) if not has_key[pnn]]:
+        raise InvalidArgument(
+            f"cannot schedule backups: node {lacking[0]} has no passphrase; give one, or leave the secrets out"
+        )
 
 
 def _store_key(cluster: Cluster, passphrase: str) -> None:

@@ -61,9 +61,12 @@ def test_only_a_drain_under_way_can_be_changed(pair, cluster, run):
         drains.give_up(cluster, node=1)
 
 
-def test_a_drain_whose_command_has_failed_can_be_cut_short(cluster):
+def test_a_drain_whose_command_has_failed_can_be_cut_short(pair, cluster, run):
     abandon_drain(cluster)
-    drains.cut(cluster, node=1)
+    ctl = ctl_of(run, pair[0])
+    assert "waits for 0 connections with 0 open files" in ctl("node", "drains").stdout
+    assert "will be cut off" in run("node", "cut-drain", "1", socket=pair[0].socket).stderr
+    ctl("node", "cut-drain", "1", "--yes")
     wait_until(lambda: steps(cluster) == [(1, "done")], "the node has finished its drain")
 
 
@@ -84,6 +87,19 @@ def test_the_log_of_a_stopped_node_is_read_through_another(pair, cluster, run):
     )
     (line,), (entry,) = answer["lines"], answer["entries"]
     assert answer["node"] == 1 and line.endswith(f"{entry['level']}: {entry['text']}")
+
+
+def test_the_log_of_a_node_without_a_quorum_is_read(make):
+    first, second = daemons = make(2)
+    start_all(daemons, "quorum: majority\n", log=first.base.parent / "log")
+    with second.connect() as connection:
+        connection.tell(Control.SHUTDOWN)
+    with first.connect() as connection:
+        cluster = Cluster(connection)
+        wait_until(lambda: cluster_commands.judge(cluster, settle_s=0).level == "ERROR", "no node serves")
+        assert logs.read(cluster).lines
+        with pytest.raises(ClientError, match="cannot ask node 1"):
+            logs.read(cluster, node=1)
 
 
 def test_the_status_tells_until_when_the_cluster_is_paused(cluster):
