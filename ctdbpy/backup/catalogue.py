@@ -6,12 +6,12 @@ from __future__ import annotations
 import os
 import stat
 from collections.abc import Iterator
-from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
 from ctdbpy.backup import nightly_backup
 from ctdbpy.backup.extraction import read_manifest
+from ctdbpy.backup.messages import BackupFile, Catalogue
 from ctdbpy.errors import CtdbpyError
 from ctdbpy.runtime import typed_json
 from ctdbpy.runtime.node import Node
@@ -24,30 +24,6 @@ _DIRECTORIES_MAX: Final = 16
 _DIRECTORIES: Final = StateFile("backup-directories", list[str], Lifetime.LASTING)
 _NIGHTLY_PREFIX: Final = "nightly-"
 _OWN_PREFIXES: Final = (_NIGHTLY_PREFIX, "cluster-", "manual-")
-
-
-@dataclass(frozen=True, slots=True)
-class BackupFile:
-    """What a viewer may know of a backup. made: as in its manifest."""
-
-    path: str
-    made: str
-    size_bytes: int
-    has_secrets: bool
-    is_complete: bool
-    is_nightly: bool
-
-
-@dataclass(slots=True)
-class Catalogue:
-    """A node's backups and its options. nightly_time: "" without nightly backups."""
-
-    directory: str
-    has_key: bool
-    nightly_time: str = ""
-    keep: int = 0
-    files: list[BackupFile] = field(default_factory=list)
-    warnings: list[str] = field(default_factory=list)
 
 
 def local_directory(node: Node) -> Path:

@@ -11,11 +11,12 @@ import secrets
 import time
 from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
 from ctdbpy.backup import catalogue, cluster_backup, nightly, nightly_backup
+from ctdbpy.backup.messages import Attempt
 from ctdbpy.backup.subject import BACK_UP_NOW
 from ctdbpy.errors import ClientError, CtdbpyError
 from ctdbpy.host.files.atomic import replace_file
@@ -34,31 +35,6 @@ _SYSTEM_DIRECTORIES: Final = (
     *("/bin", "/boot", "/dev", "/etc", "/lib", "/lib64", "/proc", "/run", "/sbin", "/sys", "/usr"),
     "/var/spool",
 )
-
-
-@dataclass(frozen=True, slots=True)
-class Attempt:
-    """The last backup that was asked of this node. It has ended when it has a path or an error.
-
-    asked_s: by the monotonic clock. process: that of the job, from `identify`. step: what it waits for.
-    is_local: the directory is on the same file system as the node's databases.
-    """
-
-    id: str
-    directory: str
-    has_secrets: bool
-    is_local: bool
-    asked_s: float
-    process: str = ""
-    step: str = "the node has begun the backup"
-    path: str = ""
-    summary: str = ""
-    missing: tuple[str, ...] = ()
-    error: str = ""
-
-    @property
-    def has_ended(self) -> bool:
-        return bool(self.path or self.error)
 
 
 _ATTEMPT: Final = StateFile("backup/requested", Attempt)

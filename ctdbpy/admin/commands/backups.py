@@ -13,8 +13,7 @@ from ctdbpy.admin.commands.answers import Answer, Done, format_timestamp
 from ctdbpy.admin.commands.definition import Role, command
 from ctdbpy.admin.configuration import edits
 from ctdbpy.admin.nas.change import run_here
-from ctdbpy.backup.catalogue import BackupFile, Catalogue
-from ctdbpy.backup.requested import Attempt
+from ctdbpy.backup.messages import Attempt, BackupFile, Catalogue
 from ctdbpy.backup.subject import (
     BEGIN_BACKUP,
     FOLLOW_BACKUP,
@@ -210,7 +209,7 @@ def _require_key(cluster: Cluster) -> None:
     has_key = require_all(run_on_nodes(cluster.connection, connected(cluster.nodes()), HAS_KEY))
     if lacking := [pnn for pnn in sorted(has_key) if not has_key[pnn]]:
         raise InvalidArgument(
-            f"cannot schedule backups: node {lacking[0]} has no passphrase; give one, or leave the secrets out"
+            f"cannot schedule backups: node {lacking[0]} has no passphrase; give one, or omit the secrets"
         )
 
 

@@ -48,7 +48,7 @@ def abandon_drain(cluster, *, was_disabled=False):
 
 def test_only_a_drain_under_way_can_be_changed(pair, cluster, run):
     ctl = ctl_of(run, pair[0])
-    assert ctl("node", "drains").stdout == "no node is in maintenance\n"
+    assert ctl("node", "list-drains").stdout == "no node is in maintenance\n"
     with pytest.raises(ClientError, match="is not being drained"):
         drains.cut(cluster, node=1)
     with pytest.raises(InvalidArgument):
@@ -56,7 +56,7 @@ def test_only_a_drain_under_way_can_be_changed(pair, cluster, run):
     ctl("node", "drain", "1", "--reason", "new {disk}", "--yes")
     (drain,) = drains.list_(cluster).drains
     assert (drain.step, drain.by, drain.reason, drain.deadline_at) == ("done", "alice", "new {disk}", None)
-    assert "is out of service\n  drained by alice" in ctl("node", "drains").stdout
+    assert "is out of service\n  drained by alice" in ctl("node", "list-drains").stdout
     with pytest.raises(ClientError, match="stopped already"):
         drains.give_up(cluster, node=1)
 
@@ -64,7 +64,7 @@ def test_only_a_drain_under_way_can_be_changed(pair, cluster, run):
 def test_a_drain_whose_command_has_failed_can_be_cut_short(pair, cluster, run):
     abandon_drain(cluster)
     ctl = ctl_of(run, pair[0])
-    assert "waits for 0 connections with 0 open files" in ctl("node", "drains").stdout
+    assert "waits for 0 connections with 0 open files" in ctl("node", "list-drains").stdout
     assert "will be cut off" in run("node", "cut-drain", "1", socket=pair[0].socket).stderr
     ctl("node", "cut-drain", "1", "--yes")
     wait_until(lambda: steps(cluster) == [(1, "done")], "the node has finished its drain")

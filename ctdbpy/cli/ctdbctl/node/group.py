@@ -42,7 +42,7 @@ node = group(
     "ctdbpy.cli.ctdbctl.node.hosts",
     sections={
         "Take a node out of service and back": ("ok-to-stop", "drain", "resume"),
-        "While a drain waits": ("drains", "extend-drain", "cut-drain", "give-up-drain"),
+        "While a drain waits": ("list-drains", "extend-drain", "cut-drain", "give-up-drain"),
         "Add and remove": ("add", "replace", "remove"),
         "Show states and counters": ("list", "uptime", "statistics"),
         "Special cases": ("disable", "shutdown", "confirm-off"),
@@ -164,7 +164,7 @@ derive(
     wait=True,
     overrides={"clients_limit_s": CLIENTS_LIMIT},
 )
-derive(node, drains.list_, "drains", watch=True, show=_show_drains)
+derive(node, drains.list_, "list-drains", watch=True, show=_show_drains)
 derive(
     node,
     drains.extend,
