@@ -15,7 +15,7 @@ import click
 from ctdbpy.admin.commands import configuration
 from ctdbpy.admin.commands.answers import to_json_data
 from ctdbpy.cli.ctdbctl.framework.commands import Answer, group, node_option, prints_result
-from ctdbpy.cli.ctdbctl.framework.remote import supports_api
+from ctdbpy.cli.ctdbctl.framework.remote import local_only_error, supports_api
 from ctdbpy.cli.ctdbctl.framework.session import Session, print_note
 from ctdbpy.config.configuration import load
 from ctdbpy.config.paths import Paths
@@ -48,6 +48,8 @@ def show(session: Session, /, lines: int, follow: bool, **choices: Any) -> int:
     Otherwise this shows the log of this node's daemon as it is, also while that does not run.
     """
     chosen = {name: value for name, value in choices.items() if value is not None}
+    if follow and session.api:
+        raise local_only_error()
     if chosen or session.api:
         if follow:
             raise click.UsageError("--follow works only for this node's daemon, and without filters")

@@ -422,7 +422,7 @@ def test_ctdbctl_answers_the_same_through_the_api(api, capfd, monkeypatch):
     [
         "script disable 10.own",
         "script list",
-        "log show",
+        "log show --follow",
         "cluster key make",
         "node file",
         "config set port 1",
