@@ -63,6 +63,7 @@ def test_the_samples_have_the_known_traffic_and_survive_the_loss_of_a_node():
         assert sum(60 * each["write_bytes_per_s"] for each in new) == pytest.approx(90 * MIB, rel=0.02)
         assert sum(60 * each["read_bytes_per_s"] for each in new) == pytest.approx(30 * MIB, rel=0.02)
         assert new[-1]["clients"] == 3
+        assert {each["read_bytes_per_s"] for each in before} == {0}, "health checks are no clients"
         by_host = {each["name"]: each["clients"] for each in found["nodes"]}
         assert by_host == {bed.host_of(first): 2, bed.host_of(second): 1, bed.host_of(third): 0}
         size_bytes = int(bed.lab.shell("n0", "df -B1 --output=size /cluster").split()[1])

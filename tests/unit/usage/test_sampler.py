@@ -32,7 +32,7 @@ def node(tmp_path):
     return Node.from_environment({"CTDB_BASE": str(tmp_path), "CTDB_SCRIPT_VARDIR": str(tmp_path)})
 
 
-@pytest.fixture(params=["127.0.0.1", "::ffff:127.0.0.1"])
+@pytest.fixture(params=["127.0.0.3", "::ffff:127.0.0.3"])
 def server(request):
     try:
         listener = socket.socket(socket.AF_INET6 if ":" in request.param else socket.AF_INET)
@@ -55,7 +55,8 @@ def meter(server):
 @contextmanager
 def connection(server, source="127.0.0.2"):
     """Yields a function that moves so many bytes to the client, and from it."""
-    client = socket.create_connection(("127.0.0.1", server.getsockname()[1]), source_address=(source, 0))
+    address, port, *_ = server.getsockname()
+    client = socket.create_connection((address.removeprefix("::ffff:"), port), source_address=(source, 0))
     with server.accept()[0] as accepted, client:
 
         def move(read, written):
@@ -96,11 +97,12 @@ def test_each_byte_after_the_first_reading_counts_once(server, meter):
         assert totals(meter) == (pytest.approx(300, abs=FIN), pytest.approx(30, abs=FIN), 0)
 
 
-def test_health_checks_and_other_ports_are_no_clients(server, meter):
+@pytest.mark.parametrize("source", ["127.0.0.1", "127.0.0.3"])
+def test_health_checks_and_other_ports_are_no_clients(server, meter, source):
     meter.read()
     with socket.create_server(("127.0.0.1", 0)) as other, connection(other) as move:
         move(50, 50)
-    with connection(server, "127.0.0.1") as move:
+    with connection(server, source) as move:
         move(50, 50)
         assert totals(meter) == (0, 0, 0)
     wait_for_ending(meter)

@@ -15,6 +15,7 @@ from ctdbpy.host.ip.connections import TcpSocket
 from ctdbpy.host.ip.netlink import Netlink
 
 PROTOCOLS: Final = {139: "SMB", 445: "SMB", 2049: "NFS", 3260: "iSCSI"}
+_LOOPBACK: Final = (socket.inet_aton("127.0.0.1"), socket.inet_pton(socket.AF_INET6, "::1"))
 
 
 def read_sockets() -> list[TcpSocket]:
@@ -108,5 +109,5 @@ class Meter:
 
 
 def _is_remote(connection: TcpSocket) -> bool:
-    """Health checks connect from this host."""
-    return connection.client != connection.address
+    """Health checks connect from the address that they check, or from the loopback address."""
+    return connection.client != connection.address and connection.client not in _LOOPBACK
