@@ -49,9 +49,12 @@ class Journal:
         """Store a record, unless a later one is known."""
         self._records.setdefault(receiver, {})[key] = max(record, self.get(receiver, key))
 
-    def note_attempt(self, receiver: str, wall_s: int, problem: str) -> None:
-        """Store the result of a delivery or a test. problem: "" if it has succeeded. wall_s: 0 for none."""
-        last = self.get(receiver, FAILING)
+    def note_attempt(self, receiver: str, wall_s: int, problem: str, after: int = 0) -> None:
+        """Store the result of a delivery or a test. problem: "" if it has succeeded. wall_s: 0 for none.
+
+        after: The highest count that other copies are known to have.
+        """
+        last = max(self.get(receiver, FAILING), Record(after))
         # The count has to grow, and to be odd after a failure.
         step = 2 if last.is_open == bool(problem) else 1
         self.put(receiver, FAILING, Record(last.messages + step, wall_s, problem[:_PROBLEM_MAX]))

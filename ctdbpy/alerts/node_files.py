@@ -67,12 +67,12 @@ def merge_attempts(node: Node, journal: Journal) -> None:
         journal.merge(_ATTEMPTS.read(node) or ())
 
 
-def note_attempts(node: Node, names: Collection[str], wall_s: int, problem: str) -> None:
+def note_attempts(node: Node, names: Collection[str], wall_s: int, problem: str, after: int = 0) -> None:
     """`Journal.note_attempt` for another process than the watcher. Raises CheckError."""
     with checks.locked(lock_file(node).with_name("alert-attempts.lock")):
         journal = read_journal(node)
         for name in names:
-            journal.note_attempt(name, wall_s, problem)
+            journal.note_attempt(name, wall_s, problem, after)
         journal.prune({*names, *receiver_urls.urls(node)})
         _ATTEMPTS.write(node, [row for row in journal.rows() if row[1] == FAILING])
 

@@ -28,6 +28,8 @@ class ListedReceiver(TypedDict):
     is_failing: bool
     checked_s: int
     problem: str
+    #: That of its record in the journal.
+    count: int
 
 
 def check(_node: Node, *, url: str) -> None:
@@ -65,14 +67,18 @@ def list_(node: Node) -> dict[str, ListedReceiver]:
     for name, url in receiver_urls.urls(node).items():
         last = journal.get(name, FAILING)
         found[name] = ListedReceiver(
-            kind=url.partition("://")[0], is_failing=last.is_open, checked_s=last.wall_s, problem=last.text
+            kind=url.partition("://")[0],
+            is_failing=last.is_open,
+            checked_s=last.wall_s,
+            problem=last.text,
+            count=last.messages,
         )
     return found
 
 
-def note_test(node: Node, *, name: str, problem: str) -> None:
-    """Store the result of a test from all nodes. problem: "" if each has succeeded."""
-    node_files.note_attempts(node, [name], int(time.time()), problem)
+def note_test(node: Node, *, name: str, problem: str, after: int) -> None:
+    """Store the result of a test from all nodes. See `Journal.note_attempt`."""
+    node_files.note_attempts(node, [name], int(time.time()), problem, after)
     # The check adds or removes the warning.
     with suppress(ClientError):
         supervisor.request_check(node)

@@ -58,7 +58,7 @@ def list_(cluster: Cluster) -> AlertReceivers:
 
 def _to_receiver(name: str, found: ListedReceiver | list[Any]) -> AlertReceiver:
     if isinstance(found, list):  # The node has not been restarted since its upgrade.
-        found = {"kind": found[0], "is_failing": found[1], "checked_s": 0, "problem": ""}
+        found = {"kind": found[0], "is_failing": found[1], "checked_s": 0, "problem": "", "count": 0}
     checked_at = format_timestamp(found["checked_s"] * 10**6) if found["checked_s"] else None
     if not found["kind"]:
         state, problem = "failing", "it has no URL"
@@ -109,8 +109,7 @@ def test(cluster: Cluster, *, receiver: str) -> Done:
     pnns = connected(cluster.nodes())
     sent, errors = run_on_nodes(cluster.connection, pnns, TEST_RECEIVER, name=asked.identity)
     reasons = "; ".join(f"node {pnn}: {text}" for pnn, text in sorted(errors.items()))
-    # A node that misses this learns it from the others.
-    run_on_nodes(cluster.connection, pnns, NOTE_TEST, name=asked.identity, problem=reasons)
+    _note_test(cluster, pnns, asked.identity, reasons)
     if errors:
         raise ClientError(f"cannot send to {asked}: {reasons}")
     return Done(f"{asked} has accepted {len(sent)} message{'s, one from each node' * (len(sent) > 1)}")
@@ -129,6 +128,15 @@ def remove(cluster: Cluster, *, receiver: str) -> Done:
     outcome = change(cluster, edit)
     run_here(cluster, STORE_URLS, urls={old.identity: ""})
     return Done(f"{old} is removed", warning=outcome.warning)
+
+
+def _note_test(cluster: Cluster, pnns: list[int], name: str, problem: str) -> None:
+    """The result has to outrank what any node knows. A node that misses it learns it from the others."""
+    lists, _errors = run_on_nodes(cluster.connection, pnns, LIST_RECEIVERS)
+    rows = [each.get(name) for each in lists.values()]
+    # An older release has no count.
+    after = max((each["count"] for each in rows if isinstance(each, dict)), default=0)
+    run_on_nodes(cluster.connection, pnns, NOTE_TEST, name=name, problem=problem, after=after)
 
 
 def require_usable(cluster: Cluster, receiver: Receiver, url: str) -> None:

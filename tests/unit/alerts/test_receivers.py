@@ -6,6 +6,7 @@ from __future__ import annotations
 import pytest
 
 from ctdbpy.alerts import node_files, receivers
+from ctdbpy.alerts.journal import FAILING
 from ctdbpy.nas import receiver_urls
 from ctdbpy.runtime.node import Node
 from tests.unit.runtime.stage import Stage
@@ -33,13 +34,13 @@ def deliver(node, problem):
 
 def test_the_last_test_or_delivery_decides_whatever_the_clocks_say(node):
     assert state(node) == (False, False, "")
-    receivers.note_test(node, name="mail", problem="refused")
+    receivers.note_test(node, name="mail", problem="refused", after=0)
     assert state(node) == (True, True, "refused")
     deliver(node, "")
     assert state(node) == (False, True, "")
     deliver(node, "timed out")
     assert state(node) == (True, True, "timed out")
-    receivers.note_test(node, name="mail", problem="")
+    receivers.note_test(node, name="mail", problem="", after=0)
     assert state(node) == (False, True, "")
 
 
@@ -47,3 +48,9 @@ def test_a_new_url_is_untested(node):
     deliver(node, "refused")
     node_files.note_attempts(node, ["mail"], 0, "")
     assert state(node) == (False, False, "")
+
+
+def test_a_failure_that_another_node_tells_late_does_not_undo_a_good_test(node):
+    receivers.note_test(node, name="mail", problem="", after=3)
+    node_files.DELIVERIES.write(node, node_files.Deliveries([["mail", FAILING, 3, 5, "refused", []]], []))
+    assert state(node) == (False, True, "")
