@@ -15,7 +15,9 @@ from dataclasses import replace
 
 import pytest
 
+from ctdbpy.config.schema.storage import CEPHFS
 from ctdbpy.runtime.node import Node
+from ctdbpy.servers.smb import direct_shares
 from ctdbpy.servers.smb.clients.traffic import Meter
 from ctdbpy.usage import file_systems, store
 from ctdbpy.usage.sampler import Sampler, watch
@@ -168,3 +170,19 @@ def test_the_watcher_stores_its_last_seconds_and_ends_with_the_daemon(node, tmp_
         watch(node)
     samples = store.read(store.path_of(node), int(time.time()) // 60 + 1, 3)
     assert samples and samples[-1].clients is not None
+
+
+def test_shares_without_a_mount_count_once_for_each_file_system_that_is_not_mounted(node):
+    shares = {"whole": ("nas", 900), "quota": ("nas", 100), "archive": ("old", 50)}
+    (node.state_dir("samba") / "smb.conf").write_text(
+        "".join(
+            f"[{name}]\npath = /{name}\nvfs objects = ceph\nceph:filesystem = {file_system}\n"
+            for name, (file_system, _size) in shares.items()
+        )
+    )
+    findings = {name: {"size_bytes": size, "free_bytes": 40} for name, (_, size) in shares.items()}
+    direct_shares._FINDINGS.write(node, findings)
+    file_systems.measure(node)
+    assert file_systems.TOTALS.read(node).shared == (950, 870)
+    mounted = {(CEPHFS, "nas"): file_systems.Space(900, 860)}
+    assert file_systems._without_mount(node, mounted) == {(CEPHFS, "old"): (50, 10)}
