@@ -38,6 +38,9 @@ _URL: Final = re.compile(
 )
 _SCHEMES_WITH_HOST: Final = ("http", "https", "ldap", "ldaps", "nfs", "smb")
 _AUTHORIZATION: Final = re.compile(r"\b(Bearer|Authorization: \w+) +\S+", re.I)
+#: The API logs the arguments of a change. A share's further options are only for administrators. The rest of
+#: the line goes, too, because a long argument is cut, and an error may quote it.
+_SHARE_OPTIONS: Final = re.compile(r"""(\boption=|'option': )[(\[]["'].*""")
 _PASSWORD_OPTION: Final = re.compile(r"(?<!\S)(?:-[pP]|--pass[\w-]*)[ =]?(\S+)")
 
 
@@ -55,6 +58,7 @@ class SecretMask:
         if len(lines) > _LINES_MAX:
             lines[_LINES_MAX:] = [f"... and {len(lines) - _LINES_MAX} more lines"]
         text = "\n".join(each if len(each) <= LINE_MAX else f"{each[:LINE_MAX]}..." for each in lines)
+        text = _SHARE_OPTIONS.sub(rf"\1{MASK}", text)
         text = _URL.sub(_mask_url, _AUTHORIZATION.sub(rf"\1 {MASK}", text))
         return mask_text(text).removesuffix("\n")
 

@@ -11,8 +11,10 @@ import time
 
 import pytest
 
-from ctdbpy.admin.commands.definition import DEFINITIONS, parameters_of
+from ctdbpy.admin.commands import shares
+from ctdbpy.admin.commands.definition import DEFINITIONS, loggable, parameters_of
 from ctdbpy.admin.commands.table import ROLES
+from ctdbpy.api.grpc.methods import _format_arguments
 from ctdbpy.diagnosis.logs import excerpt, reader
 from ctdbpy.errors import ClientError, InvalidArgument
 from ctdbpy.host.logging.lines import JsonFormatter, LineFormatter, printable_record
@@ -129,6 +131,19 @@ def test_the_secrets_of_the_node_are_masked_anywhere_and_no_search_finds_them(ho
     host.log("a first horse, second-horse, third-horse, 4horse and the-fifth-horse at the end")
     assert host.texts() == ["a (masked), (masked), (masked), (masked) and (masked) at the end"]
     assert host.texts(text="third-h") == []
+
+
+@pytest.mark.parametrize("rest", ["", " isn't", " x" * 200])
+def test_the_further_options_of_a_share_are_masked_in_the_log_of_the_api(host, rest):
+    arguments = {"share": "docs", "option": (f"root preexec = /usr/bin/unlock hunter2{rest}",)}
+    host.log(_format_arguments(shares.set_, arguments), repr(loggable(shares.set_, arguments)))
+    host.log("option=() remove_option=('oplocks',): begins")
+    assert host.texts() == [
+        "share='docs' option=(masked)",
+        "{'share': 'docs', 'option': (masked)",
+        "option=() remove_option=('oplocks',): begins",
+    ]
+    assert host.texts(text="hunter") == []
 
 
 def test_a_broken_configuration_does_not_hide_the_log(host):
