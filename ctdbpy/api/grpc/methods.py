@@ -160,8 +160,8 @@ class Methods:
             return messages.encode_answer(done).SerializeToString()
 
         request_id = getattr(request, messages.REQUEST_ID)
-        if "password" in arguments:
-            request.ClearField("password")  # The journal stores a fast hash of the content.
+        for name in arguments.keys() & {"password", "passphrase"}:
+            request.ClearField(name)  # The journal stores a fast hash of the content.
         content = rpc_name.encode() + request.SerializeToString(deterministic=True)
         return await self._deduplicator.run_once(caller.name, request_id, content, act)
 

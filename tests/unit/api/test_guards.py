@@ -18,7 +18,17 @@ from unittest import mock
 import grpc
 import pytest
 
-from ctdbpy.admin.commands import addresses, cluster, databases, domain, exports, fences, nodes, shares
+from ctdbpy.admin.commands import (
+    addresses,
+    backups,
+    cluster,
+    databases,
+    domain,
+    exports,
+    fences,
+    nodes,
+    shares,
+)
 from ctdbpy.admin.commands.definition import Role
 from ctdbpy.admin.logins import issuer
 from ctdbpy.admin.remote.channels import tls_settings
@@ -243,6 +253,15 @@ def test_the_logs_have_all_arguments_and_refusals_but_no_trace_of_a_password(api
     assert "user='anna'" in log and "Databases.Get 'ctdbpy_api.tdb': refused" in log
     assert '"join"' in journal and "Secret1" not in log + journal
     assert hashlib.sha256(b"Domain.Join" + join).hexdigest() not in journal
+
+
+def test_the_journal_has_no_fast_hash_of_a_backups_passphrase(api):
+    arguments = {"directory": "relative", "passphrase": "a long secret"}
+    request = encode_request(backups.create, arguments, "backup").SerializeToString()
+    with grpc.insecure_channel(api.unix) as channel:
+        assert channel.unary_unary(PATHS[backups.create]).future(request, timeout=LIMIT_S).exception()
+    journal = (api.daemon.base / "run/api-orders").read_text()
+    assert '"backup"' in journal and hashlib.sha256(b"Backups.Create" + request).hexdigest() not in journal
 
 
 @pytest.mark.long
