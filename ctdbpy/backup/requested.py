@@ -17,7 +17,7 @@ from typing import Final
 
 from ctdbpy.backup import catalogue, cluster_backup, nightly, nightly_backup
 from ctdbpy.backup.messages import Attempt
-from ctdbpy.backup.subject import BACK_UP_NOW
+from ctdbpy.backup.subject import BACK_UP_NOW, NIGHTLY_TIMEOUT_S
 from ctdbpy.errors import ClientError, CtdbpyError
 from ctdbpy.host.files.atomic import replace_file
 from ctdbpy.runtime import checks, jobs, typed_json
@@ -130,7 +130,7 @@ def _write(node: Node, attempt: Attempt, progress: Callable[[str], None]) -> Att
 
 
 def _last_attempt(node: Node) -> Attempt | None:
-    """It has an error if its job has died, or has not started."""
+    """It has an error if its job has died, has not started, or hangs."""
     attempt = _ATTEMPT.read(node)
     if attempt is None or attempt.has_ended:
         return attempt
@@ -139,7 +139,10 @@ def _last_attempt(node: Node) -> Attempt | None:
             return attempt
         return replace(attempt, error="cannot make a backup: the node's agent does not start it; see its log")
     if identify(int(attempt.process.partition(" ")[0])) == attempt.process:
-        return attempt
+        if time.monotonic() - attempt.asked_s < _START_TIMEOUT_S + NIGHTLY_TIMEOUT_S:
+            return attempt
+        # The agent has killed the job by now, so it waits in the kernel.
+        return replace(attempt, error=f"cannot make a backup: it hangs; check '{attempt.directory}'")
     # The job may have ended well since the first reading.
     attempt = _ATTEMPT.read(node) or attempt
     if attempt.has_ended:

@@ -14,6 +14,7 @@ from ctdbpy.backup.extraction import verify
 from ctdbpy.errors import ClientError
 from ctdbpy.runtime import jobs
 from ctdbpy.runtime.node import Node
+from ctdbpy.runtime.service_control import identify
 from tests.unit.backup.test_nightly import Site
 
 
@@ -88,6 +89,16 @@ def test_a_second_backup_is_refused_until_the_job_of_the_first_is_gone(site):
     requested._ATTEMPT.write(node, replace(requested._ATTEMPT.read(node), process=f"{os.getpid()} 0"))
     assert "its process has ended" in requested.follow(node, attempt_id=begun["id"], step="")["error"]
     assert back_up(site)["path"]
+
+
+def test_a_job_that_outlasts_its_limit_is_not_waited_for(site):
+    node = node_of(site)
+    begun = requested.begin(node, directory="")
+    running = replace(requested._ATTEMPT.read(node), process=identify(os.getpid()))
+    requested._ATTEMPT.write(node, running)
+    assert not requested.follow(node, attempt_id=begun["id"], step="")["error"]
+    requested._ATTEMPT.write(node, replace(running, asked_s=running.asked_s - 3600))
+    assert "it hangs" in requested.follow(node, attempt_id=begun["id"], step="")["error"]
 
 
 def test_a_key_is_stored_for_root_alone_and_never_replaced(site):
