@@ -60,7 +60,12 @@ def store(node: Node, *, urls: dict[str, str], is_dry_run: bool = False) -> list
     return changed
 
 
-def list_(node: Node) -> dict[str, ListedReceiver]:
+def list_(node: Node) -> dict[str, tuple[str, bool]]:
+    """By name: the scheme of the URL, and whether it is failing. Older releases accept no further field."""
+    return {name: (each["kind"], each["is_failing"]) for name, each in describe(node).items()}
+
+
+def describe(node: Node) -> dict[str, ListedReceiver]:
     """The receivers by name."""
     journal = node_files.read_journal(node)
     found = {}

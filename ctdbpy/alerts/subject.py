@@ -23,5 +23,6 @@ SEND_ALERTS: Final = Job("alerts", lambda: watcher.watch, timeout_s=None, is_ess
 CHECK_RECEIVER: Final = Action("alerts.check", lambda: receivers.check)
 STORE_URLS: Final = Action("alerts.store", lambda: receivers.store)
 LIST_RECEIVERS: Final = Action("alerts.list", lambda: receivers.list_, needs_trust=False)
+DESCRIBE_RECEIVERS: Final = Action("alerts.describe", lambda: receivers.describe, needs_trust=False)
 TEST_RECEIVER: Final = Action("alerts.test", lambda: receivers.test)
 NOTE_TEST: Final = Action("alerts.note_test", lambda: receivers.note_test)

@@ -5,12 +5,19 @@ from __future__ import annotations
 
 import re
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 
 from ctdbpy.admin.commands.answers import Answer, Done, format_timestamp
 from ctdbpy.admin.commands.definition import Role, command
 from ctdbpy.admin.nas.change import Changes, Current, change, drop, put, require_ready, run_here
-from ctdbpy.alerts.subject import CHECK_RECEIVER, LIST_RECEIVERS, NOTE_TEST, STORE_URLS, TEST_RECEIVER
+from ctdbpy.alerts.subject import (
+    CHECK_RECEIVER,
+    DESCRIBE_RECEIVERS,
+    LIST_RECEIVERS,
+    NOTE_TEST,
+    STORE_URLS,
+    TEST_RECEIVER,
+)
 from ctdbpy.client.nodes import Cluster, active, connected
 from ctdbpy.errors import ClientError, InvalidArgument, NotFound
 from ctdbpy.nas.entries import Receiver
@@ -52,13 +59,17 @@ class AlertReceivers(Answer):
 @command("Alerts", Role.VIEW)
 def list_(cluster: Cluster) -> AlertReceivers:
     """Show who is told when a warning or an error begins and ends."""
-    found = run_here(cluster, LIST_RECEIVERS)
+    try:
+        found = run_here(cluster, DESCRIBE_RECEIVERS)
+    except ClientError:  # The node may not have been restarted since its upgrade.
+        found = {
+            name: {"kind": kind, "is_failing": is_failing, "checked_s": 0, "problem": "", "count": 0}
+            for name, (kind, is_failing) in run_here(cluster, LIST_RECEIVERS).items()
+        }
     return AlertReceivers(tuple(_to_receiver(name, found[name]) for name in sorted(found)))
 
 
-def _to_receiver(name: str, found: ListedReceiver | list[Any]) -> AlertReceiver:
-    if isinstance(found, list):  # The node has not been restarted since its upgrade.
-        found = {"kind": found[0], "is_failing": found[1], "checked_s": 0, "problem": "", "count": 0}
+def _to_receiver(name: str, found: ListedReceiver) -> AlertReceiver:
     checked_at = format_timestamp(found["checked_s"] * 10**6) if found["checked_s"] else None
     if not found["kind"]:
         state, problem = "failing", "it has no URL"
@@ -132,10 +143,8 @@ def remove(cluster: Cluster, *, receiver: str) -> Done:
 
 def _note_test(cluster: Cluster, pnns: list[int], name: str, problem: str) -> None:
     """The result has to outrank what any node knows. A node that misses it learns it from the others."""
-    lists, _errors = run_on_nodes(cluster.connection, pnns, LIST_RECEIVERS)
-    rows = [each.get(name) for each in lists.values()]
-    # An older release has no count.
-    after = max((each["count"] for each in rows if isinstance(each, dict)), default=0)
+    lists, _errors = run_on_nodes(cluster.connection, pnns, DESCRIBE_RECEIVERS)
+    after = max((each[name]["count"] for each in lists.values() if name in each), default=0)
     run_on_nodes(cluster.connection, pnns, NOTE_TEST, name=name, problem=problem, after=after)
 
 

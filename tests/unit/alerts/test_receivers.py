@@ -20,7 +20,9 @@ def node(tmp_path):
 
 
 def state(node):
-    found = receivers.list_(node)["mail"]
+    found = receivers.describe(node)["mail"]
+    # The commands of older releases unpack this.
+    assert receivers.list_(node) == {"mail": ("mailto", found["is_failing"])}
     assert node_files.failing(node) == ["mail"] * found["is_failing"]
     return found["is_failing"], bool(found["checked_s"]), found["problem"]
 
