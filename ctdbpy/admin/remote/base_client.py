@@ -11,11 +11,13 @@ import os
 import uuid
 from abc import ABC, abstractmethod
 from collections.abc import AsyncGenerator, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
+from datetime import UTC, datetime
 from typing import Any, ClassVar, Final, cast
 
 import grpc
 
+from ctdbpy.admin.commands import drains
 from ctdbpy.admin.commands.access import access
 from ctdbpy.admin.commands.answers import Done
 from ctdbpy.admin.commands.databases import Record
@@ -87,7 +89,8 @@ class BaseClient(Services[C], ABC):
         answer_type = messages.answer_type(command)
         attempts = len(self._hosts) if is_query else channels.CHANGE_ATTEMPTS
         timeout_s = self.timeout_s if is_query else self.limit_s
-        if "clients_limit_s" in request.DESCRIPTOR.fields_by_name:
+        is_drain = "clients_limit_s" in request.DESCRIPTOR.fields_by_name
+        if is_drain:
             timeout_s += min(
                 float(str(kwargs.get("clients_limit_s", CLIENTS_TIMEOUT_S))), CLIENTS_TIMEOUT_MAX_S
             )
@@ -113,6 +116,11 @@ class BaseClient(Services[C], ABC):
                 reply = await self._wait(method(request, timeout=timeout_s, metadata=self._metadata))
                 return messages.decode_answer(answer_type, reply)
             except grpc.RpcError as error:
+                if is_drain and error.code() is grpc.StatusCode.DEADLINE_EXCEEDED:
+                    # The same request id makes the server wait for the drain that runs.
+                    timeout_s = await self._drain_left_s(kwargs.get("node"))
+                    if timeout_s > 0:
+                        continue
                 attempts -= 1
                 may_retry = attempts > 0 and error.code() is grpc.StatusCode.UNAVAILABLE
                 if is_query and attempts > 0 and error.code() in _NO_ANSWER:
@@ -120,6 +128,17 @@ class BaseClient(Services[C], ABC):
                     index = await self._find_host()
                 elif not (may_retry and await self._is_ready(index)):
                     raise channels.to_api_error(error, self._hosts[index]) from None
+
+    async def _drain_left_s(self, node: object) -> float:
+        """How much longer a drain may take, since an administrator may have extended it."""
+        with suppress(ClientError):  # An older release has no such list.
+            for each in (await self._call(drains.list_, (), {})).drains:
+                if node in (None, each.node) and each.step == "stopping":
+                    return self.limit_s
+                if node in (None, each.node) and each.deadline_at:
+                    left = datetime.fromisoformat(each.deadline_at) - datetime.now(UTC)
+                    return left.total_seconds() + self.limit_s
+        return 0.0
 
     async def _require_method(self, index: int, query: Command, what: str) -> None:
         """A server ignores fields that it does not know. A query of the same release shows that it does."""
