@@ -20,7 +20,7 @@ from ctdbpy.errors import ClientError, InvalidArgument
 from ctdbpy.maintenance import holders, records
 from ctdbpy.maintenance.departure import UNKNOWN_COUNT
 from ctdbpy.maintenance.subject import GO_ON_DRAINING
-from ctdbpy.wire.constants import NodeFlag, RecoveryMode
+from ctdbpy.wire.constants import UNKNOWN_PNN, NodeFlag, RecoveryMode
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.extensions import ServedConnections
 from ctdbpy.wire.maintenance import CLIENTS_TIMEOUT_MAX_S, DEFAULT_REASON, DrainTerms, Maintenance
@@ -138,7 +138,9 @@ def _describe(cluster: Cluster, nodes: Sequence[NodeEntry], node: NodeEntry, rec
     reason = "" if record.reason == DEFAULT_REASON else record.reason
     drain = Drain(node.pnn, "done", record.by, reason, format_timestamp(record.wall_us))
     if node.flags & NodeFlag.DISCONNECTED:
-        return drain
+        if cluster.connection.try_ask(Control.GET_LEADER) != UNKNOWN_PNN:
+            return drain
+        return replace(drain, warnings=("this node knows no leader, so that one may still serve; ask there",))
     if node.flags & NodeFlag.STOPPED:
         return replace(drain, step="stopping") if _is_stopping(cluster.connection, nodes, node) else drain
     drain = replace(drain, step="clients")

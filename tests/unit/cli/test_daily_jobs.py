@@ -78,6 +78,18 @@ def test_a_drain_that_is_given_up_leaves_the_node_as_it_was(cluster, was_disable
     assert cluster.node(1).flags == 4 * was_disabled
 
 
+def test_a_node_without_a_quorum_does_not_vouch_for_the_end_of_a_drain(make):
+    first, second = daemons = make(2)
+    start_all(daemons, "quorum: majority\n", log=first.base.parent / "log")
+    with first.connect() as connection, second.connect() as other:
+        cluster = Cluster(connection)
+        abandon_drain(cluster)
+        other.tell(Control.SHUTDOWN)
+        wait_until(
+            lambda: "may still serve" in str(drains.list_(cluster).drains[0].warnings), "the list is in doubt"
+        )
+
+
 def test_the_log_of_a_stopped_node_is_read_through_another(pair, cluster, run):
     cluster.connection.ask(Control.STOP_NODE, destnode=1)
     wait_until(lambda: logs.read(cluster, node=1, text="STOPPED").lines, "the stop is logged")
