@@ -22,6 +22,7 @@ from ctdbpy.runtime import commands
 from ctdbpy.runtime.node import Node
 from ctdbpy.servers.smb import password_records, passwords, setup, smbd
 from ctdbpy.servers.smb.clients.smbstatus import SmbStatus
+from ctdbpy.servers.smb.installation import main_file
 
 _TIMEOUT_S: Final = 10
 
@@ -72,7 +73,8 @@ class HostAccounts:
 def smb_users(node: Node) -> dict[str, bool]:
     """See `passwords.users`. This creates none of Samba's databases in a cluster that has none."""
     defaults: Mapping[str, str] = {}
-    if shutil.which("smbd"):
+    # A node that serves only NFS or iSCSI may have Samba's programs, but no smb.conf.
+    if shutil.which("smbd") and (node.is_enabled("50.samba") or main_file().exists()):
         defaults = setup.current_configuration(node, is_for_list=True).sections["global"]
     with store.connect(node) as connection:
         if not may_have_passwords(connection, defaults):

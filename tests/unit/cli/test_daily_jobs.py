@@ -12,11 +12,13 @@ import pytest
 from ctdbpy.admin.commands import cluster as cluster_commands
 from ctdbpy.admin.commands import drains, logs, pause, snapshots
 from ctdbpy.client.nodes import Cluster
-from ctdbpy.errors import ClientError, InvalidArgument
+from ctdbpy.errors import ClientError, InvalidArgument, ServiceError
 from ctdbpy.maintenance import records
 from ctdbpy.maintenance.departure import new_terms
+from ctdbpy.nas.hosts import accounts
+from ctdbpy.runtime.node import Node
 from ctdbpy.wire.controls import Control
-from tests.unit.cli.test_audit import ctl_of
+from tests.unit.cli.test_audit import ctl_of, environ_of
 from tests.unit.cli.test_config import start_all
 from tests.unit.daemon.conftest import wait_until
 
@@ -88,6 +90,18 @@ def test_a_node_without_a_quorum_does_not_vouch_for_the_end_of_a_drain(make):
         wait_until(
             lambda: "may still serve" in str(drains.list_(cluster).drains[0].warnings), "the list is in doubt"
         )
+
+
+def test_users_need_an_smb_conf_only_where_samba_is_enabled(pair, tmp_path, monkeypatch):
+    for name, body in (("smbd", f"echo 'CONFIGFILE: {tmp_path}/missing'"), ("testparm", "exit 1")):
+        (tmp_path / name).write_text(f"#!/bin/sh\n{body}\n")
+        (tmp_path / name).chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
+    node = Node.from_environment(environ_of(pair[0]))
+    assert accounts.smb_users(node) == {}
+    monkeypatch.setattr(Node, "is_enabled", lambda _node, script: script == "50.samba")
+    with pytest.raises(ServiceError, match="does not exist"):
+        accounts.smb_users(node)
 
 
 def test_the_log_of_a_stopped_node_is_read_through_another(pair, cluster, run):
