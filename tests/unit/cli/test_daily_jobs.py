@@ -5,16 +5,18 @@ from __future__ import annotations
 
 import json
 import time
+from dataclasses import replace
 from datetime import datetime
 
 import pytest
 
+from ctdbpy.admin.commands import alerts, drains, logs, pause, snapshots
 from ctdbpy.admin.commands import cluster as cluster_commands
-from ctdbpy.admin.commands import drains, logs, pause, snapshots
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.errors import ClientError, InvalidArgument, ServiceError
 from ctdbpy.maintenance import records
 from ctdbpy.maintenance.departure import new_terms
+from ctdbpy.nas import receiver_urls
 from ctdbpy.nas.hosts import accounts
 from ctdbpy.runtime.node import Node
 from ctdbpy.wire.controls import Control
@@ -102,6 +104,14 @@ def test_users_need_an_smb_conf_only_where_samba_is_enabled(pair, tmp_path, monk
     monkeypatch.setattr(Node, "is_enabled", lambda _node, script: script == "50.samba")
     with pytest.raises(ServiceError, match="does not exist"):
         accounts.smb_users(node)
+
+
+def test_receivers_are_listed_also_by_a_node_that_cannot_describe_them(pair, cluster, monkeypatch):
+    receiver_urls.URLS.write(Node.from_environment(environ_of(pair[0])), {"mail": "mailto://secret"})
+    expected = (alerts.AlertReceiver("mail", "mailto", is_failing=False),)
+    assert alerts.list_(cluster).receivers == expected
+    monkeypatch.setattr(alerts, "DESCRIBE_RECEIVERS", replace(alerts.DESCRIBE_RECEIVERS, name="alerts.later"))
+    assert alerts.list_(cluster).receivers == expected
 
 
 def test_the_log_of_a_stopped_node_is_read_through_another(pair, cluster, run):
