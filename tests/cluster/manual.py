@@ -2,8 +2,8 @@
 """Reads the steps of a page of the manual, and follows them on booted hosts.
 
 A step is an `sh` block. Its first line tells the reader, and this module, where it runs: `# on n0`,
-`# on each node` or `# on a client`, and then perhaps `, until you see the following`. A `text` block right
-after it is its whole output, in which `...` stands for anything.
+`# on each node` or `# on a client`, and then perhaps `; repeat until the output is as below`. A `text` block
+right after it is its whole output, in which `...` stands for anything.
 """
 
 from __future__ import annotations
@@ -31,6 +31,7 @@ from ctdbpy.lab.stack.domain import ADMIN_PASSWORD
 DOCS = Path(__file__).resolve().parents[2] / "docs"
 TIMEOUT_S = 600
 SETTLE_TIMEOUT_S = 180
+_FIRST_LINE = re.compile(r"# on (n\d|each node|a client)(; repeat until the output is as below)?\n")
 #: What programs ask, and what the reader types.
 ANSWERS = {
     "continue connecting": "yes",
@@ -64,7 +65,7 @@ def read_steps(page: str, skipped: Collection[str] = ()) -> list[Step]:
         if section.partition("\n")[0] in skipped:
             continue
         for script, output in re.findall(r"```sh\n(.*?)```\n(?:\n```text\n(.*?)```)?", section, re.DOTALL):
-            first = re.match(r"# on (n\d|each node|a client)(, until you see the following)?\n", script)
+            first = _FIRST_LINE.match(script)
             assert first, f"{page} does not say where this runs:\n{script}"
             steps.append(Step(script, first[1], bool(first[2]), output))
     assert steps, page
