@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-# For `./dev docs`. The menu comes from docs/README.md.
+# For `./dev docs`. The menu comes from docs/README.md and the indexes that it links to.
 site_name: ctdbpy
 site_dir: build/site
 strict: true

@@ -16,6 +16,13 @@ ROOT = Path(__file__).resolve().parents[1]
 DOCS = ROOT / "docs"
 #: Files outside the manual's folder that pages link to.
 OUTSIDE = [ROOT / "CHANGELOG.md", ROOT / "CONTRIBUTING.md", *sorted((ROOT / "etc").rglob("*"))]
+#: Pages for developers. They are built, because the manual links to them, but are in neither menu nor search.
+FOR_DEVELOPERS = ("internals/", "decisions/", "reference/ctdb/", "CONTRIBUTING.")
+#: Indexes that stand for their whole section of the main one.
+SECTION_INDEXES = ("how-to/README.md", "reference/README.md")
+
+#: By title, the place of a page, or further entries.
+Menu = list[dict[str, "str | Menu"]]
 
 
 def _uri(path: Path) -> str:
@@ -28,13 +35,37 @@ def _anchor(heading: str, separator: str) -> str:
     return re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", separator)
 
 
-def on_config(config: MkDocsConfig) -> None:
-    """Make the menu from the index, and name anchors as git hosts do."""
-    config.mdx_configs["toc"] = {"slugify": _anchor}
-    config.nav = [{"Contents": "README.md"}]
-    for section in (DOCS / "README.md").read_text(encoding="utf-8").split("\n## ")[1:]:
+def _sections(index: Path) -> dict[str, dict[str, str]]:
+    """Return the links below each heading of an index, as titles by place."""
+    sections = {}
+    for section in index.read_text(encoding="utf-8").split("\n## ")[1:]:
         links = re.findall(r"\[([^]]+)\]\(([^)]+)\)", section)
-        config.nav.append({section.splitlines()[0]: [{title: _uri(DOCS / to)} for title, to in links]})
+        titles = {_uri(index.parent / to): title for title, to in links}
+        heading = section.splitlines()[0]
+        sections[heading] = {
+            uri: title for uri, title in titles.items() if not uri.startswith(FOR_DEVELOPERS)
+        }
+    return sections
+
+
+def _menu(index: Path) -> Menu:
+    """Return an index as a menu. Each page is in it once."""
+    menu: Menu = []
+    for heading, titles in _sections(index).items():
+        groups: Menu = []
+        grouped: set[str] = set()
+        for uri in titles.keys() & SECTION_INDEXES:
+            groups += _menu(DOCS / uri)
+            grouped.update(*_sections(DOCS / uri).values())
+        pages: Menu = [{title: uri} for uri, title in titles.items() if uri not in grouped]
+        menu.append({heading: pages + groups})
+    return menu
+
+
+def on_config(config: MkDocsConfig) -> None:
+    """Make the menu from the indexes, and name anchors as git hosts do."""
+    config.mdx_configs["toc"] = {"slugify": _anchor}
+    config.nav = [{"Contents": "README.md"}, *_menu(DOCS / "README.md")]
 
 
 def on_files(files: Files, config: MkDocsConfig) -> None:
@@ -58,13 +89,13 @@ def on_page_markdown(markdown: str, page: Page, **_: object) -> str:
 def on_post_build(config: MkDocsConfig) -> None:
     """Shrink the search index, which the browser builds: whole pages only repeat their sections.
 
-    CTDB's behaviour and the decisions are left out, too. They would bury an administrator's results.
+    The pages for developers are left out, too. They would bury an administrator's results.
     """
     path = Path(config.site_dir, "search/search_index.json")
     index = json.loads(path.read_text(encoding="utf-8"))
     index["docs"] = [
         entry
         for entry in index["docs"]
-        if "#" in entry["location"] and not entry["location"].startswith(("reference/ctdb/", "decisions/"))
+        if "#" in entry["location"] and not entry["location"].startswith(FOR_DEVELOPERS)
     ]
     path.write_text(json.dumps(index), encoding="utf-8")
