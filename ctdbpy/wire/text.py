@@ -22,6 +22,7 @@ _NODE_OR_QUOTE: Final = re.compile(
     \b([Nn]ode[ ])(\d{1,10})\b(?!…)([ ]\()?   # a node; before an ellipsis, digits may have been cut off
     | (?<![\w.])\d\d\.[A-Za-z][\w-]*          # an event script's name, and then its output,
       (?: :[ ].* | [ ][^:\n]{0,80}:[ ]'.*' )  # which may contain quotes itself
+    | planned[ ]maintenance[ ]by[ ].*         # a person's name, and the reason for a drain
     | (?<![\w)])'.*?(?:'(?!\w)|$)             # a quoted value
     """,
     re.VERBOSE | re.MULTILINE,
@@ -65,7 +66,7 @@ def escape_bytes(data: bytes) -> str:
 def with_node_names(text: str, names: Mapping[int, str]) -> str:
     """Add the name of each node after its number in a message, unless it is there: `node 1 (beta)`.
 
-    Values in single quotes and the output of event scripts stay as they are.
+    Values in single quotes, the output of event scripts and the reason for a drain stay as they are.
     """
 
     def add_name(match: re.Match[str]) -> str:

@@ -32,6 +32,7 @@ NAMES = {0: "alpha", 1: "beta"}
         ("no key 'node 1' on node 1", "no key 'node 1' on node 1 (beta)"),
         ("node 0: 60.own: node 1 is slow", "node 0 (alpha): 60.own: node 1 is slow"),
         ("60.own failed: 'no 'x' on node 1' [node 0]", "60.own failed: 'no 'x' on node 1' [node 0 (alpha)]"),
+        ("node 0: planned maintenance by ben: node 1", "node 0 (alpha): planned maintenance by ben: node 1"),
         ("node 7, node 1… and 'node unban 1'", "node 7, node 1… and 'node unban 1'"),
     ],
 )
