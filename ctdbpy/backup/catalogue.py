@@ -54,6 +54,7 @@ def read(node: Node) -> object:
         if node.option("CTDB_BACKUP_DIR"):
             options = nightly_backup.read_options(node)
             catalogue.nightly_time, catalogue.keep = f"{options.time:%H:%M}", options.keep
+            catalogue.nightly_has_secrets = options.key_file is not None
     except CtdbpyError as error:
         catalogue.warnings.append(str(error))
     directories = [catalogue.directory, str(local_directory(node)), *(_DIRECTORIES.read(node) or ())]

@@ -28,6 +28,7 @@ class Catalogue:
     keep: int = 0
     files: list[BackupFile] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
+    nightly_has_secrets: bool = True
 
 
 @dataclass(frozen=True, slots=True)

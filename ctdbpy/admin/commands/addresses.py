@@ -205,7 +205,12 @@ def connections(cluster: Cluster, *, address: str, port: int = 0, node: int | No
 # -- changes ------------------------------------------------------------------------------------------
 
 
-@command("Addresses", Role.OPERATE, audit=("address/{address}", "moved"))
+@command(
+    "Addresses",
+    Role.OPERATE,
+    audit=("address/{address}", "moved"),
+    labels={"node": "To node", "now": "Cut SMB clients off"},
+)
 def move(cluster: Cluster, *, address: str, node: int, now: bool = False) -> Done:
     """Move an address to a node. Its SMB clients stay on their node, and keep their locks and open files.
 
@@ -323,7 +328,9 @@ def _served(cluster: Cluster) -> set[str]:
     return {each.address for each in list_(cluster).addresses if each.confirmed}
 
 
-@command("Addresses", Role.OPERATE, audit=("addresses/all", "distributed"))
+@command(
+    "Addresses", Role.OPERATE, audit=("addresses/all", "distributed"), labels={"now": "Cut SMB clients off"}
+)
 def distribute(cluster: Cluster, *, now: bool = False) -> Done:
     """Redistribute the public addresses, and wait for the takeover run to finish.
 

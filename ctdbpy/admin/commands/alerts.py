@@ -80,7 +80,12 @@ def _to_receiver(name: str, found: ListedReceiver) -> AlertReceiver:
     return AlertReceiver(name, found["kind"], found["is_failing"], state, checked_at, problem)
 
 
-@command("Alerts", Role.ADMINISTER, secrets=("url",))
+@command(
+    "Alerts",
+    Role.ADMINISTER,
+    secrets=("url",),
+    labels={"receiver": "Name", "url": "URL", "replace": "Replace one of this name"},
+)
 def add(cluster: Cluster, *, receiver: str, url: str, replace: bool = True) -> Done:
     """Tell a receiver when a warning or an error begins and ends. One that exists gets the new URL.
 

@@ -71,6 +71,7 @@ class BackupList(Answer):
     schedule: str = ""
     has_key: bool = False
     warnings: tuple[str, ...] = ()
+    nightly_has_secrets: bool = True
 
 
 @command("Backups", Role.VIEW)
@@ -94,7 +95,14 @@ def list_(cluster: Cluster) -> BackupList:
 
     own = catalogues.get(connection.pnn) or next(iter(catalogues.values()), Catalogue("", has_key=False))
     schedule = f"each night at {own.nightly_time}; the newest {own.keep} stay" if own.nightly_time else ""
-    return BackupList(tuple(backups), own.directory, schedule, own.has_key, tuple(dict.fromkeys(warnings)))
+    return BackupList(
+        tuple(backups),
+        own.directory,
+        schedule,
+        own.has_key,
+        tuple(dict.fromkeys(warnings)),
+        own.nightly_has_secrets,
+    )
 
 
 @command("Backups", Role.ADMINISTER, secrets=("passphrase",))

@@ -15,6 +15,8 @@ from typing import Any, Final, TypeVar, cast, get_args, get_origin, get_type_hin
 from ctdbpy.admin.commands.answers import Answer
 
 Command = Callable[..., Any]
+#: The label of each argument in a form, in the form's order. A nested mapping is a section with that title.
+Labels = Mapping[str, str | Mapping[str, str]]
 _F = TypeVar("_F", bound=Callable[..., Answer])
 
 #: The default of a parameter that has none.
@@ -55,6 +57,7 @@ class Definition:
     secrets: tuple[str, ...]
     impact: str
     names_holders: bool
+    labels: Labels
     question: Callable[[Callable[..., Any], Mapping[str, Any]], str] | None = None
     audit: tuple[str, str] | None = None
 
@@ -75,6 +78,7 @@ def command(
     read_only: bool = False,
     secrets: tuple[str, ...] = (),
     method: str = "",
+    labels: Labels | None = None,
 ) -> Callable[[_F], _F]:
     """Register a function that takes a `Cluster` and keyword arguments, and returns an `Answer`.
 
@@ -92,6 +96,7 @@ def command(
             id, and may be retried on another node.
         secrets: Arguments to keep out of the audit log.
         method: Its gRPC method, by default the function's name in CamelCase.
+        labels: For the web UI's form. Other arguments are labelled by their names, and come last.
     """
 
     def register(function: _F) -> _F:
@@ -101,7 +106,17 @@ def command(
         if audit is not None:
             function = _audited(function, audit)
         DEFINITIONS[function] = Definition(
-            service, name, role, is_change, confirm, secrets, impact, names_holders, question, audit
+            service,
+            name,
+            role,
+            is_change,
+            confirm,
+            secrets,
+            impact,
+            names_holders,
+            labels or {},
+            question,
+            audit,
         )
         return function
 

@@ -5,9 +5,10 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from datetime import UTC, datetime
+from typing import Final
 
 from ctdbpy.admin.commands.answers import Answer, Done
-from ctdbpy.admin.commands.definition import Role, command
+from ctdbpy.admin.commands.definition import Labels, Role, command
 from ctdbpy.admin.nas.change import read
 from ctdbpy.admin.nas.domain_change import INCOMPLETE, MembershipChange
 from ctdbpy.client.nodes import Cluster, active
@@ -18,6 +19,17 @@ from ctdbpy.runtime.node_actions import run_on_nodes
 from ctdbpy.servers.domain import ads, membership, steps
 from ctdbpy.servers.domain.membership import Membership
 from ctdbpy.servers.domain.subject import INSPECT_MEMBER
+
+_LABELS: Final[Labels] = {
+    "realm": "Domain",
+    "name": "Name in the domain",
+    "user": "Domain administrator",
+    "password": "Password",
+    "dns_server": "DNS servers",
+    "ou": "Organizational unit",
+    "register_dns": "Register in DNS",
+    "force": "Only remove the settings",
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,6 +71,7 @@ class DomainStatus(Answer):
     Role.ADMINISTER,
     confirm="the cluster joins {realm}; unless it is a member already, Samba restarts on all nodes",
     secrets=("password",),
+    labels=_LABELS,
 )
 def join(
     cluster: Cluster,
@@ -141,6 +154,7 @@ def status(cluster: Cluster) -> DomainStatus:
     Role.ADMINISTER,
     confirm="domain users lose access to all shares, and Samba restarts on all nodes",
     secrets=("password",),
+    labels=_LABELS,
 )
 def leave(cluster: Cluster, *, user: str = "Administrator", password: str = "", force: bool = False) -> Done:
     """Leave the domain: delete the computer account, its DNS records, and the settings on all nodes.

@@ -80,7 +80,7 @@ def list_(cluster: Cluster) -> DrainList:
     )
 
 
-@command("Drains", Role.OPERATE)
+@command("Drains", Role.OPERATE, labels={"seconds": "Wait another"})
 def extend(cluster: Cluster, *, node: int, seconds: int = 600) -> Done:
     """Let a drain wait longer for its clients.
 

@@ -6,11 +6,11 @@ from __future__ import annotations
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
 from ctdbpy.admin.commands.access import dry_run_of
 from ctdbpy.admin.commands.answers import Answer, Done
-from ctdbpy.admin.commands.definition import Role, command
+from ctdbpy.admin.commands.definition import Labels, Role, command
 from ctdbpy.admin.commands.serving import find_serving_node, stale_warnings
 from ctdbpy.admin.nas import export_import
 from ctdbpy.admin.nas.change import (
@@ -41,6 +41,22 @@ from ctdbpy.servers.nfs import export_table
 from ctdbpy.servers.nfs.client_rules import normalize_clients, normalize_sec
 from ctdbpy.servers.nfs.subject import INSPECT_NFS
 from ctdbpy.servers.storage import snapshot_schedule
+
+_LABELS: Final[Labels] = {
+    "path": "Directory",
+    "clients": "Clients",
+    "read_only": "Read-only",
+    "root_squash": "Root squash",
+    "privileged_port": "Only ports below 1024",
+    "Owner of the directory": {"owner": "Owner", "group": "Group that can write"},
+    "Kerberos, versions and groups": {
+        "sec": "Security",
+        "versions": "Versions of NFS",
+        "manage_gids": "The nodes look up groups",
+    },
+    "Quota and snapshots": {"quota": "Quota", "snapshots": "Snapshots to keep"},
+    "Risks to accept": {"nested": "Overlap with other exports", "unsafe_acls": "Accept unsafe ACLs"},
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -141,7 +157,7 @@ def list_(cluster: Cluster) -> NfsExports:
     return NfsExports(tuple(sorted(rows, key=lambda each: each.path)), stale_warnings(outage))
 
 
-@command("Exports", Role.ADMINISTER)
+@command("Exports", Role.ADMINISTER, labels=_LABELS)
 def add(
     cluster: Cluster,
     *,
@@ -203,7 +219,7 @@ def add(
     return Done(outcome.describe(text), warning=outcome.warning)
 
 
-@command("Exports", Role.ADMINISTER)
+@command("Exports", Role.ADMINISTER, labels=_LABELS)
 def set_(
     cluster: Cluster,
     *,
@@ -224,7 +240,8 @@ def set_(
     """Change an export on all nodes, also for clients that have mounted it.
 
     Args:
-        clients: As for 'export add', each perhaps with options in parentheses. Replaces the list.
+        clients: Addresses, networks, host names, @netgroups or '*', each perhaps with options in parentheses.
+            Replaces the list.
         read_only: Clients cannot write.
         root_squash: A client's root counts as an anonymous user.
         privileged_port: Clients have to call from a port below 1024. Otherwise any user of a client can claim

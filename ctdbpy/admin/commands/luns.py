@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from ctdbpy.admin.commands.answers import Answer, Done
-from ctdbpy.admin.commands.definition import Role, command
+from ctdbpy.admin.commands.definition import Labels, Role, command
 from ctdbpy.admin.nas.change import Changes, Current, Outcome, change, drop, put, run_here
 from ctdbpy.client.addresses import addresses_of, parse_address
 from ctdbpy.client.nodes import Cluster
@@ -39,6 +39,25 @@ _RESERVATIONS: Final = (
 
 class _FileExists(Exception):
     """The size of `lun add` does not count, and must not be stored."""
+
+
+_LABELS: Final[Labels] = {
+    "target": "Target",
+    "file": "File",
+    "size": "Size",
+    "address": "Public address",
+    "initiator": "Initiators",
+    "reservations_lost": "Accept lost reservations",
+    "all_luns": "Share all LUNs of the target",
+    "More settings": {
+        "number": "LUN number",
+        "read_only": "Read-only",
+        "sparse": "Sparse file",
+        "write_cache": "Write cache",
+        "user": "CHAP user",
+        "password_file": "File with the CHAP password",
+    },
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -107,7 +126,7 @@ def _with_problems(cluster: Cluster, rows: list[IscsiLun]) -> Iterator[IscsiLun]
         yield replace(row, problem=problem or listed.get((server_of(view, row.address), row.file)) or None)
 
 
-@command("Luns", Role.ADMINISTER)
+@command("Luns", Role.ADMINISTER, labels=_LABELS)
 def add(
     cluster: Cluster,
     *,
@@ -235,6 +254,7 @@ def set_(cluster: Cluster, *, target: str, address: str, if_revision: int | None
     Role.ADMINISTER,
     confirm="LUN {number} of '{target}' grows, and can never shrink again; all sessions at its "
     "address log in again, and lose their reservations",
+    labels={"size": "New size"},
 )
 def grow(cluster: Cluster, *, target: str, number: int, size: str, if_revision: int | None = None) -> Done:
     """Make a LUN larger. Its data stays.
@@ -291,7 +311,7 @@ def revoke(cluster: Cluster, *, target: str, initiator: str, if_revision: int | 
     """Take an initiator out of a target.
 
     Args:
-        initiator: As 'lun list' shows it.
+        initiator: As the list of LUNs shows it.
         if_revision: Refuse if the target no longer has this revision, which its list shows with --json.
     """
 

@@ -94,7 +94,7 @@ def _plan_removal(
     return edits.plan(cluster, file, text, skip_unreachable=skip_unreachable, leaving=[pnn]), warning
 
 
-@command("Addresses", Role.ADMINISTER)
+@command("Addresses", Role.ADMINISTER, labels={"network": "Address", "interface": "Interfaces"})
 def create(
     cluster: Cluster, *, network: str, interface: tuple[str, ...] = (), skip_unreachable: bool = False
 ) -> Done:

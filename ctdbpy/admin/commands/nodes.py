@@ -12,7 +12,7 @@ from typing import Final
 
 from ctdbpy.admin.commands.answers import Answer, Done, pnn_or_none
 from ctdbpy.admin.commands.confirmation import predict, warned
-from ctdbpy.admin.commands.definition import Command, Role, command
+from ctdbpy.admin.commands.definition import Command, Labels, Role, command
 from ctdbpy.admin.commands.holders import to_answer
 from ctdbpy.admin.commands.states import NodeState, node_states
 from ctdbpy.client.addresses import all_addresses
@@ -36,6 +36,12 @@ _HEALTH_LIMIT_MAX_S: Final = 3600
 _LEADER_WAIT_S: Final = 3.0
 
 _ROLES: Final = {"leader": Control.SET_RECMASTERROLE, "lmaster": Control.SET_LMASTERROLE}
+_DRAIN_LABELS: Final[Labels] = {
+    "reason": "Reason",
+    "clients_limit_s": "Wait for clients",
+    "give_up": "Then give up",
+    "force": "Go on despite losses",
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -246,7 +252,11 @@ def continue_(cluster: Cluster, *, node: int | None = None, wait: bool = True) -
 
 
 @command(
-    "Nodes", Role.OPERATE, confirm="{node} will be kept out of the cluster for {seconds} s", impact="stop"
+    "Nodes",
+    Role.OPERATE,
+    confirm="{node} will be kept out of the cluster for {seconds} s",
+    impact="stop",
+    labels={"seconds": "For how long"},
 )
 def ban(cluster: Cluster, *, seconds: int, node: int | None = None, wait: bool = True) -> Done:
     """Keep a node out of the cluster for some time."""
@@ -271,6 +281,7 @@ def unban(cluster: Cluster, *, node: int | None = None, wait: bool = True) -> Do
     confirm="{node} will be taken out of service: its addresses move, and its clients follow",
     impact="stop",
     names_holders=True,
+    labels=_DRAIN_LABELS,
 )
 def drain(
     cluster: Cluster,

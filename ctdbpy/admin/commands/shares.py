@@ -7,13 +7,13 @@ from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from pathlib import PurePosixPath
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 from ctdbpy.admin.commands import clients
 from ctdbpy.admin.commands.access import describe_dry_run
 from ctdbpy.admin.commands.answers import Answer, Done
 from ctdbpy.admin.commands.clients import ConnectedClient
-from ctdbpy.admin.commands.definition import Role, command
+from ctdbpy.admin.commands.definition import Labels, Role, command
 from ctdbpy.admin.commands.handles import continuous_question
 from ctdbpy.admin.commands.serving import find_serving_node, stale_warnings
 from ctdbpy.admin.commands.snapshots import list_ as list_snapshots
@@ -74,6 +74,50 @@ from ctdbpy.servers.storage.acls import Access
 
 if TYPE_CHECKING:
     from ctdbpy.servers.smb import share_list
+
+_LABELS: Final[Labels] = {
+    "share": "Name",
+    "path": "Directory",
+    "comment": "Description",
+    "write": "Who may write",
+    "read": "Who may read",
+    "with_files": "Apply these lists to the existing files",
+    "Purposes": {
+        "homes": "Home directories",
+        "macos": "For Macs",
+        "time_machine": "For Time Machine",
+        "audit": "Keep an audit log",
+    },
+    "Quota and snapshots": {"quota": "Quota", "snapshots": "Snapshots to keep"},
+    "More about access": {
+        "allow": "Who else may connect",
+        "hosts_allow": "Only these clients",
+        "read_only": "Read-only",
+        "guest": "Admit guests",
+        "browseable": "Listed for clients",
+        "owner": "Owner",
+        "group": "Group that can write",
+    },
+    "For experts": {
+        "acls": "Windows ACLs",
+        "write_through": "Write through",
+        "option": "Samba options",
+        "module": "VFS modules",
+        "ceph_user": "Ceph user",
+        "ceph_fs": "Ceph file system",
+    },
+}
+#: Another directory disconnects all clients, so it is not the first thing that a form offers.
+_SET_LABELS: Final[Labels] = {
+    **{key: each for key, each in _LABELS.items() if key != "path"},
+    "Move to another directory": {"path": "Directory"},
+}
+_GRANT_LABELS: Final[Labels] = {
+    "account": "User or @group",
+    "read_only": "Read-only",
+    "include_closed": "Include closed folders",
+    "include_others": "Accept effects on others",
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -173,9 +217,10 @@ class ShareDetails(Answer):
 
 @dataclass(frozen=True, slots=True)
 class ShareOptions(Answer):
-    """The further parameters of Samba that a share has, with their secrets."""
+    """The further parameters of Samba that a share has, with their secrets, at this `revision`."""
 
     options: Mapping[str, str]
+    revision: int | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -235,7 +280,9 @@ def show(cluster: Cluster, *, share: str) -> ShareDetails:
 @command("Shares", Role.ADMINISTER, read_only=True)
 def options(cluster: Cluster, *, share: str) -> ShareOptions:
     """Show a share's further parameters of Samba, also those that may contain a secret."""
-    return ShareOptions(read_current(cluster, with_shares=True).managed_share(share).options or {})
+    current = read_current(cluster, with_shares=True)
+    found = current.managed_share(share)
+    return ShareOptions(found.options or {}, current.document.revision_of(found.key))
 
 
 def _read_shares(cluster: Cluster, only: str | None = None) -> SmbShares:
@@ -301,7 +348,7 @@ def _read_shares(cluster: Cluster, only: str | None = None) -> SmbShares:
     return SmbShares(tuple(rows), stale_warnings(outage))
 
 
-@command("Shares", Role.ADMINISTER)
+@command("Shares", Role.ADMINISTER, labels=_LABELS)
 def add(
     cluster: Cluster,
     *,
@@ -415,7 +462,7 @@ def add(
     )
 
 
-@command("Shares", Role.ADMINISTER)
+@command("Shares", Role.ADMINISTER, labels=_SET_LABELS)
 def set_(
     cluster: Cluster,
     *,
@@ -582,7 +629,7 @@ def adopt(cluster: Cluster, *, shares: tuple[str, ...] = (), all: bool = False) 
     return Done(outcome.describe(f"adopted {count} share{'s' * (count != 1)}"), warning=outcome.warning)
 
 
-@command("Shares", Role.ADMINISTER)
+@command("Shares", Role.ADMINISTER, labels=_GRANT_LABELS)
 def grant(
     cluster: Cluster,
     *,
@@ -622,7 +669,7 @@ def grant(
     return Done(outcome.describe(text), warning=outcome.warning)
 
 
-@command("Shares", Role.ADMINISTER)
+@command("Shares", Role.ADMINISTER, labels=_GRANT_LABELS)
 def revoke(
     cluster: Cluster,
     *,
@@ -680,6 +727,7 @@ def remove(cluster: Cluster, *, share: str, if_revision: int | None = None) -> D
     "Shares",
     Role.ADMINISTER,
     confirm="the clients of '{share}' will be disconnected, and need the name '{name}'",
+    labels={"name": "New name"},
 )
 def rename(cluster: Cluster, *, share: str, name: str, if_revision: int | None = None) -> Done:
     """Give a share another name. Its lists, options, permissions and files stay as they are.
@@ -729,6 +777,7 @@ def groups(cluster: Cluster, *, part: str = "") -> Choices:
     confirm="'{share}' gets or loses durable handles, which hide its locks from programs on the nodes. With "
     "Samba 4.25, smbd restarts for the first continuous share, which ends all SMB connections",
     question=continuous_question,
+    labels={"durable": "Only for planned moves"},
 )
 def continuous(cluster: Cluster, *, share: str, off: bool = False, durable: bool = False) -> HandlesSet:
     """Make a share continuously available: its open files and locks survive the loss of a node.
@@ -911,5 +960,6 @@ def _parse_options(texts: tuple[str, ...], hosts_allow: tuple[str, ...]) -> dict
             raise InvalidArgument(f"cannot allow the hosts {each!r}: {reason}")
     texts += (f"hosts allow={' '.join(hosts_allow)}",) * bool(hosts_allow)
     if wrong := [each for each in texts if "=" not in each]:
-        raise InvalidArgument(f"cannot use the option {wrong[0]!r}: give NAME=VALUE")
+        # The rest may be a secret, and each role can read a refusal in the log.
+        raise InvalidArgument(f"cannot use the option {wrong[0].partition(' ')[0]!r}: give NAME=VALUE")
     return {option_name(name): value.strip(" ") for name, _, value in (each.partition("=") for each in texts)}

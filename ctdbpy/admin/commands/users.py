@@ -6,11 +6,11 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Callable, Collection
 from dataclasses import dataclass, replace
-from typing import TypeVar
+from typing import Final, TypeVar
 
 from ctdbpy.admin.commands.access import dry_run_of
 from ctdbpy.admin.commands.answers import Answer, Done
-from ctdbpy.admin.commands.definition import Role, command
+from ctdbpy.admin.commands.definition import Labels, Role, command
 from ctdbpy.admin.commands.serving import find_serving_node
 from ctdbpy.admin.nas.change import (
     Changes,
@@ -36,6 +36,15 @@ from ctdbpy.runtime.node_actions import run_on_node
 from ctdbpy.servers.smb import passwords
 
 _A = TypeVar("_A", bound=User | Group)
+
+_LABELS: Final[Labels] = {
+    "user": "Name",
+    "description": "Full name",
+    "password": "SMB password",
+    "group": "Groups",
+    "add_group": "Groups",
+    "More settings": {"uid": "User id"},
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,7 +112,7 @@ def list_(cluster: Cluster) -> LocalUsers:
     return LocalUsers(tuple(sorted(rows, key=lambda each: each.user.lower())))
 
 
-@command("Users", Role.ADMINISTER, secrets=("password",))
+@command("Users", Role.ADMINISTER, secrets=("password",), labels=_LABELS)
 def add(
     cluster: Cluster,
     *,
@@ -153,7 +162,7 @@ def add(
     return Done(outcome.describe(_added(outcome.changes, new.key)), warning=outcome.warning)
 
 
-@command("Users", Role.ADMINISTER)
+@command("Users", Role.ADMINISTER, labels=_LABELS)
 def set_(
     cluster: Cluster,
     *,
@@ -198,7 +207,7 @@ def set_(
     return Done(f"{User(user)} is changed{note}", warning=outcome.warning)
 
 
-@command("Users", Role.ADMINISTER, secrets=("password",))
+@command("Users", Role.ADMINISTER, secrets=("password",), labels=_LABELS)
 def set_password(cluster: Cluster, *, user: str, password: str, if_revision: int | None = None) -> Done:
     """Set a user's SMB password for all nodes. Sessions that exist go on.
 
@@ -290,7 +299,9 @@ def list_groups(cluster: Cluster) -> LocalGroups:
     )
 
 
-@command("Groups", Role.ADMINISTER, method="Add")
+@command(
+    "Groups", Role.ADMINISTER, method="Add", labels={"group": "Name", "More settings": {"gid": "Group id"}}
+)
 def add_group(cluster: Cluster, *, group: str, gid: int = 0) -> Done:
     """Add a group on all nodes. 'ctdbctl user set' gives it members.
 
