@@ -107,7 +107,11 @@ def _group(events: Sequence[Reason | Record], spans: Sequence[Span]) -> list[_Gr
     begins_us = [each.begin_us for each in spans]
     groups: list[_Group] = []
     for burst in _bursts(events, spans):
-        first = bisect_left(begins_us, burst[0].wall_us)
+        earliest_us = burst[0].wall_us
+        if groups:
+            # A maintenance begins when its command does, which is a moment before its first event.
+            earliest_us = min(earliest_us, max(earliest_us - _PAUSE_US, groups[-1].events[-1].wall_us + 1))
+        first = bisect_left(begins_us, earliest_us)
         during = list(spans[first : bisect_right(begins_us, burst[-1].wall_us)])
         before = spans[first - 1] if first else None
         if not groups:

@@ -22,6 +22,11 @@ def incidents(*periods, events=(), now=200):
     return find_incidents([*(event(each[0]) for each in periods), *events], spans, {1: "n1"})[::-1]
 
 
+def test_a_maintenance_belongs_to_the_events_that_follow_its_beginning():
+    spans = [Span(0, 20 * 10**6, *FINE[1:]), Span(20 * 10**6, 30 * 10**6, "OK", "maintenance", "drained")]
+    assert find_incidents([event(0), event(21)], spans, {})[0].label == "Maintenance"
+
+
 def test_an_incident_has_the_verdict_that_lasted_longest_at_its_worst_level():
     found = incidents(
         (0, "STARTING", "no_service", "alone"),
