@@ -36,9 +36,13 @@ _HEADERS_FRAME: Final = 1
 
 @dataclass(slots=True, eq=False)
 class Peer:
-    """A TLS client, with its certificate's serial number. `cost` and `calls` count while it is untrusted."""
+    """A TLS client, with its certificate's serial number. `cost` and `calls` count while it is untrusted.
+
+    server_address: The address of this node that it has connected to.
+    """
 
     address: str
+    server_address: str = ""
     serial: str = ""
     verify_error: str = ""
     cost: int = 0

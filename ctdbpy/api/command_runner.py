@@ -100,7 +100,7 @@ class CommandRunner:
         timeout_s: float = 10.0,
         limit_s: float = 120.0,
     ) -> None:
-        self._socket = os.fspath(socket)
+        self.socket = os.fspath(socket)
         self._timeout_s = timeout_s
         self._limit_s = limit_s
         self._query_pool = ThreadPoolExecutor(_QUERIES_MAX, "question")
@@ -111,7 +111,7 @@ class CommandRunner:
         self._qualification = QualificationCache()
         self._cache: dict[object, _CacheEntry] = {}
         #: The events of all nodes.
-        self.history = EventLog(self._socket)
+        self.history = EventLog(self.socket)
         self._collector: asyncio.Task[None] | None = None
 
     async def __aenter__(self) -> Self:
@@ -240,7 +240,7 @@ class CommandRunner:
 
     def _call(self, command: Callable[..., R], progress: Progress, *args: object, **arguments: object) -> R:
         try:
-            connection = Connection(self._socket, timeout_s=self._timeout_s)
+            connection = Connection(self.socket, timeout_s=self._timeout_s)
         except (NoDaemon, TimeUp) as error:
             raise NotConnected(str(error)) from None
         with connection:

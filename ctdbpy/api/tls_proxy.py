@@ -227,7 +227,10 @@ class TlsProxy:
             writer.transport.abort()
             return
         listener.connections.add(writer.transport)
-        peer = Peer(str((writer.get_extra_info("peername") or ("?",))[0]))
+        address, server_address = (
+            str((writer.get_extra_info(end) or ("?",))[0]) for end in ("peername", "sockname")
+        )
+        peer = Peer(address, server_address)
         self._admission.add(peer)
         try:
             await until_one_ends(self._proxy_connection(reader, writer, peer), peer.evicted.wait())

@@ -52,6 +52,8 @@ SRVID_EVENTS_ASKED: Final = 0xF4D0 << 48
 SRVID_EVENTS_TOLD: Final = 0xF4D1 << 48
 #: Our own, from `ctdbpy-watch` to the APIs of all nodes: which files a node has changed.
 SRVID_CHANGES: Final = 0xF4D2 << 48
+#: Our own, between the APIs of nodes: the jobs that the sender runs for its web UI.
+SRVID_JOBS: Final = 0xF4D3 << 48
 #: Our own, between the nodes' watchers for alerts: a heartbeat, with what the receivers have been told.
 SRVID_ALERTS: Final = 0xF4D8 << 48
 #: Our own, from a node's survey to its daemon, and between daemons: a `NodeRisks`.

@@ -22,6 +22,18 @@ from ctdbpy.lab import wait_until
 LIMIT_S = 20.0
 _START_LIMIT_S = 90.0
 T = TypeVar("T")
+CONTROL, SHIFT = 2, 8
+#: The code of each key, and the text that it types.
+_KEYS = {
+    "Backspace": (8, ""),
+    "Tab": (9, ""),
+    "Enter": (13, "\r"),
+    "Escape": (27, ""),
+    " ": (32, " "),
+    "Home": (36, ""),
+    "ArrowDown": (40, ""),
+    "a": (65, ""),
+}
 
 #: The first group stops what Chromium sends by itself.
 _OPTIONS = (
@@ -119,36 +131,33 @@ class Browser:
         return answer["result"].get("value")
 
     def click(self, selector: str) -> None:
-        """Click with the mouse on the first element that fits. Waits until it is there, and does not move."""
-        place = self.wait(
+        """Click with the mouse on the first element that fits, once it is there."""
+        x, y = self.wait(
             f"(() => {{ const found = document.querySelector({selector!r}); "
-            "found.scrollIntoView({block: 'center', behavior: 'instant'}); "
-            "const box = found.getBoundingClientRect(); "
-            "const place = [box.x + box.width / 2, box.y + box.height / 2], before = window.lastPlace; "
-            "window.lastPlace = String(place); return box.width && window.lastPlace === before && place; })()"
+            "found.scrollIntoView({block: 'center'}); const box = found.getBoundingClientRect(); "
+            "return box.width && [box.x + box.width / 2, box.y + box.height / 2]; })()"
         )
         for kind in ("mousePressed", "mouseReleased"):
-            self.call(
-                "Input.dispatchMouseEvent", type=kind, x=place[0], y=place[1], button="left", clickCount=1
-            )
+            self.call("Input.dispatchMouseEvent", type=kind, x=x, y=y, button="left", clickCount=1)
 
-    def type(self, selector: str, text: str) -> None:
-        """Replace the text of an input field."""
-        self.click(selector)
-        self.value("document.activeElement.select()")
-        self.call("Input.insertText", text=text)
-
-    def press(self, key: str, code: int, text: str = "") -> None:
-        """Press a key."""
+    def press(self, key: str, modifiers: int = 0) -> None:
+        """Press one of `_KEYS`, perhaps with SHIFT or CONTROL."""
+        code, text = _KEYS[key]
         for kind, given in (("keyDown", text), ("keyUp", "")):
             self.call(
                 "Input.dispatchKeyEvent",
                 type=kind,
                 key=key,
-                code=key,
                 windowsVirtualKeyCode=code,
                 text=given,
+                modifiers=modifiers,
             )
+
+    def type(self, text: str) -> None:
+        """Replace the text of the field that has the focus."""
+        self.press("a", CONTROL)
+        self.press("Backspace")
+        self.call("Input.insertText", text=text)
 
     def resize(self, width: int, height: int, *, dark: bool = False, scale: float = 1) -> None:
         """Look at the page on another screen."""

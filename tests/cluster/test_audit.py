@@ -8,7 +8,8 @@ import json
 import pytest
 
 from ctdbpy.lab.bed import Bed
-from tests.cluster.api_server import LIMIT_S, check_screens, login_link, open_page, see, spawn_api, submit
+from tests.cluster.api_server import LIMIT_S, spawn_api
+from tests.cluster.page import page_of
 
 pytestmark = pytest.mark.release
 
@@ -71,13 +72,11 @@ def test_the_web_ui_and_a_watching_command_show_changes_as_they_come():
         sudo(bed, "alice", "group add early")
         lab.spawn("n0", ["ctdbctl", "events", "--watch"], lab.path("n0", "/tmp/watched"))
         spawn_api(lab, "n0")
-        lab.wait_for("n0", "test -S /run/ctdb/page.socket", timeout_s=LIMIT_S)
-        with login_link(lab.path("n0", "/run/ctdb/ctdbd.socket")) as link, open_page(link) as browser:
-            see(browser, "#change-list", "group 'early' added by 'alice'")
-            browser.click("[data-form=group-add]")
-            submit(browser, group="late")
-            see(browser, "#change-list", "group 'late' added by", "with the web UI")
-            see(browser, "#user-list", "@early", "@late")
-            check_screens(browser, "changes")
+        with page_of(lab) as page:
+            page.visit("users/groups")
+            page.run("group-add", group="late")
+            page.see("#list", "@early", "@late")
+            page.visit("events/changes")
+            page.see("#list", "group 'early' added by 'alice'", "group 'late' added by", "with the web UI")
         lab.wait_for("n0", "grep 'with the web UI' /tmp/watched", timeout_s=LIMIT_S)
         assert lab.shell("n0", "cat /tmp/watched").count(" change: ") == 2

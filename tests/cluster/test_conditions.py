@@ -13,10 +13,10 @@ from collections.abc import Iterator
 
 import pytest
 
-from ctdbpy.client.connection import DEFAULT_SOCKET
 from ctdbpy.lab import wait_until
 from ctdbpy.lab.bed import Bed
-from tests.cluster.api_server import login_link, open_page, spawn_api
+from tests.cluster.api_server import spawn_api
+from tests.cluster.page import page_of
 
 pytestmark = pytest.mark.timeout(600)
 
@@ -28,12 +28,9 @@ for code in CATALOGUE.values():
     for field in ("words", "meaning", "repair"):
         object.__setattr__(code, field, getattr(code, field) and "{NONSENSE}")
 """
-#: The state of each node, and of each of our shares, on the page.
-PAGE_STATES = """JSON.stringify([
-  [...document.querySelectorAll(".nodes tbody tr")].map((row) => row.querySelector(".state").className),
-  ["blocked", "flap", "timeout"].map((name) =>
-    document.querySelector(`[data-key="share ${name}"] .state`)?.className),
-].map((states) => states.map((each) => each?.split(" ").at(-1))))"""
+#: The state of each row of a list.
+ROW_STATES = """Object.fromEntries([...document.querySelectorAll("#list tbody tr")].map((row) =>
+  [row.dataset.key, row.querySelector(".state").classList[1]]))"""
 LIMIT_S = 90
 
 
@@ -60,8 +57,8 @@ def make_sentences_nonsense(bed: Bed) -> None:
 class Observer:
     """Asks the first node's `ctdbctl`, and reads its page."""
 
-    def __init__(self, bed: Bed, browser, *, is_nonsense: bool) -> None:
-        self.bed, self.browser, self.is_nonsense = bed, browser, is_nonsense
+    def __init__(self, bed: Bed, page, *, is_nonsense: bool) -> None:
+        self.bed, self.page, self.is_nonsense = bed, page, is_nonsense
 
     def ctl(self, *arguments: str):
         return self.bed.lab.ctdbctl("n0", *arguments, timeout_s=LIMIT_S)
@@ -91,7 +88,11 @@ class Observer:
 
     def expect_page(self, nodes: str, shares: str) -> None:
         def is_shown() -> bool:
-            print(shown := json.loads(self.browser.value(PAGE_STATES)))
+            shown = []
+            for view, names in (("nodes", self.bed.lab.nodes), ("shares", NAMES)):
+                self.page.visit(view)
+                shown.append(list(map(self.page.browser.value(ROW_STATES).get, names)))
+            print(shown)
             return shown == [nodes.split(), shares.split()]
 
         wait_until(f"the page shows {nodes}; {shares}", is_shown, timeout_s=LIMIT_S, pause_s=0.5)
@@ -107,8 +108,8 @@ def observer(request: pytest.FixtureRequest) -> Iterator[Observer]:
         add_shares(bed)
         spawn_api(bed.lab, "n0")
         bed.lab.wait_for("n0", "test -S /run/ctdb/page.socket")
-        with login_link(bed.lab.path("n0", DEFAULT_SOCKET)) as link, open_page(link) as browser:
-            yield Observer(bed, browser, is_nonsense=is_nonsense)
+        with page_of(bed.lab) as page:
+            yield Observer(bed, page, is_nonsense=is_nonsense)
 
 
 @pytest.mark.release

@@ -17,7 +17,7 @@ from ctdbpy.lab import wait_until
 from ctdbpy.lab.bed import Bed
 from ctdbpy.lab.services import PASSWORD
 from ctdbpy.lab.stack import StackSpec
-from tests.cluster.api_server import check_screens, login_link, open_page, see, submit
+from tests.cluster.page import page_of, row
 from tests.cluster.sambas import NEWEST
 from tests.cluster.smb_sessions import open_file_in, writing
 from tests.cluster.webhooks import webhook
@@ -43,24 +43,22 @@ def test_in_a_browser_a_new_user_gets_a_share_with_files_and_is_the_busiest(bed)
     bed.add_users("clerk")
     bed.ctl("share add plans /cluster/plans --write clerk")
     bed.lab.shell("n0", "systemctl enable --now ctdbpy-api")
-    bed.lab.wait_for("n0", "test -S /run/ctdb/page.socket")
     bed.lab.shell("c0", f"{put} clerk%{PASSWORD}")
-    with login_link(bed.lab.path("n0", "/run/ctdb/ctdbd.socket")) as link, open_page(link) as browser:
-        see(browser, "#share-list", rf"\\{bed.addresses[0]}\plans")
-        see(browser, "#share-list", "\N{EN DASH} not checked")  # Debian's [homes]
-        browser.click("[data-form=user-add]")
-        submit(browser, user="nina", password=PASSWORD, description="<b>Nina</b>")
-        see(browser, "#user-list", "<b>Nina</b>")
-        see(browser, "#tasks", "is added")
-        browser.click("[data-form=share-grant][data-subject=plans]")
-        submit(browser, account="nina")
-        see(browser, "#ask-preview", "gains write")
-        submit(browser)
-        see(browser, "#tasks", "'nina' may write")
+    with page_of(bed.lab) as page:
+        page.visit("shares")
+        page.see(row("homes"), "\N{EN DASH} not checked")  # Debian's own
+        page.visit("users")
+        page.run("user-add", user="nina", password=PASSWORD, description="<b>Nina</b>")
+        page.see("#list", "<b>Nina</b>")
+        page.visit("shares/smb/plans")
+        page.see("#settings", rf"\\{bed.addresses[0]}\plans")
+        page.run("share-grant", account="nina")
+        page.see("#jobs", "'nina' may write")
         bed.lab.shell("c0", f"{put} nina%{PASSWORD}")
         with open_file("clerk"), writing(open_file("nina")):
-            see(browser, "#overview", "the busiest is nina")
-            check_screens(browser, "users")
+            page.visit("clients")
+            page.see("#list tbody tr:first-child", "nina")
+            page.see("#list", "clerk")
     assert not bed.lab.shell(
         "n0", f"journalctl | grep -rlF {PASSWORD} - /var/log/ctdb /var/lib/ctdb/scripts || :"
     )

@@ -15,8 +15,9 @@ from ctdbpy.lab.clients import initiator
 from ctdbpy.lab.services import PASSWORD
 from ctdbpy.lab.stack import booted
 from tests.cluster import hung_mount
-from tests.cluster.api_server import CLUSTER_WORDS, login_link, open_page, see
+from tests.cluster.api_server import login_link
 from tests.cluster.initiators import INITIATOR
+from tests.cluster.page import CLUSTER_WORDS, open_page
 
 pytestmark = [pytest.mark.release(large=True), pytest.mark.timeout(1800)]
 
@@ -80,10 +81,9 @@ def test_the_status_shows_shares_space_and_clients_also_while_samba_hangs(lab, h
 def test_the_web_ui_opens_during_its_start_and_says_nothing_of_a_cluster(host):
     assert "does not run" in refusal(host, "ctdbctl page")
     assert "#login=" in host.shell("systemctl start --no-block ctdbpy-api; ctdbctl page")
-    with login_link(host.path(DEFAULT_SOCKET)) as link, open_page(link) as browser:
-        see(browser, "#shares", "/srv/docs")
-        browser.click("#internals > summary")
-        text = browser.value("document.body.innerText")
+    with login_link(host.path(DEFAULT_SOCKET)) as link, open_page(link) as page:
+        text = page.read_all_views()
+    assert "/srv/docs" in text
     host.shell("systemctl stop ctdbpy-api")
     assert [words for words in (*CLUSTER_WORDS, "%S") if words in text] == []
 

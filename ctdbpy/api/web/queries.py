@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The web UI's queries that start processes on the nodes, and may therefore hang with a file system.
+"""What the views of the web UI ask for. Many queries start processes on the nodes, and may hang with them.
 
 They have their own threads, so they never delay the verdict. Equal queries share one run.
 """
@@ -15,72 +15,124 @@ from ctdbpy.admin.commands import (
     access,
     addresses,
     alerts,
+    backups,
     clients,
+    databases,
     domain,
+    drains,
     exports,
+    fences,
     holders,
+    logs,
     luns,
+    reasons,
     shares,
+    snapshots,
+    summary,
+    usage,
     users,
 )
 from ctdbpy.admin.commands.answers import to_json_data
-from ctdbpy.admin.commands.definition import Command
+from ctdbpy.admin.commands.definition import Command, Role
+from ctdbpy.admin.commands.table import ROLES
 from ctdbpy.api.command_runner import CommandRunner, cache_key
+from ctdbpy.api.web import details, graphs, own_addresses, scripts
+from ctdbpy.api.web.actions import ACTIONS
+from ctdbpy.api.web.wording import reword
 from ctdbpy.client.tasks import spawn
 from ctdbpy.errors import CtdbpyError
 
-#: Each is named after its action. As a query it is a dry run, whatever the request says.
-_DRY_RUNS: Final[Mapping[str, Command]] = {"share-grant": shares.grant, "share-revoke": shares.revoke}
+#: As a query, each of these actions is a dry run, whatever the request says.
+_DRY_RUNS: Final = {name: ACTIONS[name] for name in ("share-grant", "share-revoke")}
 QUERIES: Final[Mapping[str, Command]] = {
+    "overview": summary.overview,
+    "usage": usage.history,
     "shares": shares.list_,
+    "share": shares.show,
+    "share-options": shares.options,
     "exports": exports.list_,
     "luns": luns.list_,
+    "snapshots": snapshots.list_,
+    "access": access.access,
     "directories": shares.directories,
     "groups": shares.groups,
     "users": users.list_,
     "local-groups": users.list_groups,
-    "alerts": alerts.list_,
     "clients": clients.list_,
     "files": clients.files,
-    "holders": holders.holders,
-    "distribute-holders": addresses.distribute_holders,
     "why-file": clients.why_file,
     "plan-close": clients.plan_close,
+    "holders": holders.holders,
+    "distribute-holders": addresses.distribute_holders,
+    "drains": drains.list_,
+    "node": details.node_details,
+    "address": details.address_details,
+    "own-addresses": own_addresses.read,
+    "scripts": scripts.monitor_results,
+    "fences": fences.status,
+    "databases": databases.list_,
+    "smb-clients": graphs.count_smb_clients,
+    "load": graphs.read_history,
+    "contested": graphs.read_contested,
+    "backups": backups.list_,
+    "changes": reasons.events,
+    "log": logs.read,
+    "alerts": alerts.list_,
     "domain": domain.status,
-    "access": access.access,
-    **_DRY_RUNS,
+    **{name: action.command for name, action in _DRY_RUNS.items()},
 }
-#: These are for administrators. Any role may run the others.
-ADMIN_QUERIES: Final = ("directories", "groups", "access", *_DRY_RUNS)
 #: Further queries are refused, not queued.
-RUNNING_MAX: Final = 9
+RUNNING_MAX: Final = 16
 
 
-class SlowQueries:
+def role_of(name: str) -> Role:
+    """The role that a query needs. The web UI's own functions only read."""
+    return ROLES.get(QUERIES[name], Role.VIEW)
+
+
+class Queries:
     """Runs the queries of all browsers."""
 
     def __init__(self, runner: CommandRunner) -> None:
         self._runner = runner
         self._pool = ThreadPoolExecutor(RUNNING_MAX, "web query")
         self._running: dict[object, tuple[asyncio.Task[None], dict[str, Any]]] = {}
+        self._outdated: set[object] = set()
+
+    def outdate(self) -> None:
+        """Something has changed, which the queries that run now may have missed."""
+        self._outdated = set(self._running)
 
     async def ask(self, name: str, arguments: Mapping[str, Any]) -> dict[str, Any]:
         """The answer as JSON data, or `{"error": why}`. The query goes on if the caller is cancelled."""
         if name in _DRY_RUNS:
             arguments = {**arguments, "dry_run": True}
         key = cache_key(name, (), arguments)
+        if key in self._outdated:
+            # A second run beside it would take another thread at each change, for as long as both hang.
+            await asyncio.shield(self._running[key][0])
         if key not in self._running:
             if len(self._running) >= RUNNING_MAX:
                 return {"error": f"{RUNNING_MAX} queries are still waiting for the nodes; try again later"}
             result: dict[str, Any] = {}
-            task = spawn(name, self._run(QUERIES[name], arguments, result), lambda _: self._running.pop(key))
-            self._running[key] = task, result
+            self._running[key] = spawn(name, self._run(key, name, arguments, result)), result
         task, result = self._running[key]
         await asyncio.shield(task)
         return result
 
-    async def _run(self, query: Command, arguments: Mapping[str, Any], result: dict[str, Any]) -> None:
+    async def _run(
+        self, key: object, name: str, arguments: Mapping[str, Any], result: dict[str, Any]
+    ) -> None:
+        def say(text: str) -> str:
+            return reword(text, _DRY_RUNS.get(name), arguments.values())
+
         try:
-            result |= to_json_data(await self._runner.run_uncached(query, pool=self._pool, **arguments))
+            answer = await self._runner.run_uncached(QUERIES[name], pool=self._pool, **arguments)
+            result |= await asyncio.to_thread(to_json_data, answer)
+            if name in _DRY_RUNS and result.get("warning"):
+                result["warning"] = say(result["warning"])
         except CtdbpyError as error:
-            result["error"] = str(error)
+            result["error"] = say(str(error))
+        finally:
+            del self._running[key]
+            self._outdated.discard(key)

@@ -5,12 +5,11 @@
     POST /login    begin a session with a token
     POST /logout   end it
     GET  /live     live updates (`web.live`)
-    POST /why      why a public address is where it is, and which nodes can serve it
-    POST /node     why a node is in its state
     POST /verdict  only the verdict, for the title of a hidden tab
     POST /query    ask the nodes (`web.queries`)
+    POST /events   the events of an incident
     POST /question what a user has to confirm before a command
-    POST /act      start a command (`web.tasks`)
+    POST /act      start an action (`web.actions`, `web.jobs`)
 
 All but the first two need a session. Bodies are JSON, so cross-site forms cannot send them.
 """
@@ -24,10 +23,11 @@ import logging
 import secrets
 import socket
 import time
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextvars import ContextVar
 from functools import partial
 from importlib import resources
+from importlib.resources.abc import Traversable
 from pathlib import Path
 from typing import Any, Final, Self
 
@@ -44,19 +44,13 @@ from ctdbpy.api.admission import Peer
 from ctdbpy.api.audit import audit
 from ctdbpy.api.authorization import ROOT, Authenticator, Caller, Unauthenticated
 from ctdbpy.api.command_runner import CALLER, CommandRunner, exit_on_failure
-from ctdbpy.api.web.details import address_details, node_details
+from ctdbpy.api.web.actions import InvalidRequest, find_action, parse_arguments
+from ctdbpy.api.web.jobs import JobRunner, NotAllowed
 from ctdbpy.api.web.live import LiveFeed, encode_event
-from ctdbpy.api.web.queries import ADMIN_QUERIES, QUERIES
+from ctdbpy.api.web.queries import QUERIES, role_of
 from ctdbpy.api.web.sessions import SESSION_LIFETIME_S, Sessions, WebSession, WebUser
-from ctdbpy.api.web.tasks import (
-    InvalidTask,
-    NotAllowed,
-    TaskRunner,
-    describe_commands,
-    find_command,
-    parse_arguments,
-)
-from ctdbpy.client.tasks import spawn
+from ctdbpy.api.web.wording import describe_actions
+from ctdbpy.client.tasks import spawn, until_one_ends
 from ctdbpy.errors import CtdbpyError
 
 log = logging.getLogger("ctdbpy.api")
@@ -121,17 +115,18 @@ class WebServer:
             self._sessions = Sessions(
                 authenticator.session_secret, authenticator.is_valid, authenticator.is_logged_out
             )
-        #: Only this process knows its tasks, so a browser has to notice when another one answers.
+        #: A browser has to notice when another process answers, which may not know its last request.
         self._server_id = secrets.token_hex(8)
         self._live = LiveFeed(commands)
-        self._tasks = TaskRunner(commands, self._live.publish_tasks)
-        self._files = dict(_files())
+        self._jobs = JobRunner(commands, self._live.publish_jobs)
+        self._files = dict(_load_files(resources.files("ctdbpy.api.web") / "static"))
         self._runner = web.AppRunner(self._application(), access_log=None, auto_decompress=False)
         self._feed_task: asyncio.Task[None] | None = None
 
     async def __aenter__(self) -> Self:
         await self._runner.setup()
-        self._feed_task = spawn("what open pages show", self._live.run(), exit_on_failure)
+        feed = until_one_ends(self._live.run(), self._jobs.run())
+        self._feed_task = spawn("what open pages show", feed, exit_on_failure)
         return self
 
     async def __aexit__(self, *_error: object) -> None:
@@ -152,13 +147,12 @@ class WebServer:
                 web.post("/login", self._log_in),
                 web.post("/logout", self._log_out),
                 web.get("/live", self._follow),
-                web.post("/why", self._why),
-                web.post("/node", self._about_node),
+                web.post("/events", self._events),
                 web.post("/verdict", self._verdict),
                 web.post("/query", self._query),
                 web.post("/question", self._question),
                 web.post("/act", self._act),
-                web.get("/{name:[a-z.]*}", self._file),
+                web.get("/{name:[a-z./]*}", self._file),
             ]
         )
         return application
@@ -267,21 +261,19 @@ class WebServer:
     async def _follow(self, request: web.Request) -> web.StreamResponse:
         session = self._session(request)
         user = session.user
+        peer = self._peer(request)
+        hello = {
+            "session": {"name": user.name, "role": user.role.name.lower()},
+            "actions": describe_actions(user.role),
+            "server": self._server_id,
+            "address": peer and peer.server_address,
+        }
         response = web.StreamResponse(
             headers={"Content-Type": "text/event-stream", "X-Accel-Buffering": "no"}
         )
         await response.prepare(request)
         try:
-            await response.write(
-                encode_event(
-                    "hello",
-                    {
-                        "session": {"name": user.name, "role": user.role.name.lower()},
-                        "actions": describe_commands(user.role),
-                        "server": self._server_id,
-                    },
-                )
-            )
+            await response.write(encode_event("hello", hello))
             async for payload in self._live.subscribe():
                 if self._sessions.find(session.cookie, session.key, time.time()) is None:
                     break
@@ -295,19 +287,11 @@ class WebServer:
                 request.transport.abort()
         return response
 
-    async def _why(self, request: web.Request) -> web.Response:
+    async def _events(self, request: web.Request) -> web.Response:
         self._session(request)
-        address = (await _json(request)).get("address")
-        if not isinstance(address, str):
-            return _error(400, "'address' is missing")
-        return await self._respond_with(address_details, address=address)
-
-    async def _about_node(self, request: web.Request) -> web.Response:
-        self._session(request)
-        node = (await _json(request)).get("node")
-        if type(node) is not int:
-            return _error(400, "'node' is missing")
-        return await self._respond_with(node_details, node=node)
+        body = await _json(request)
+        found = self._live.events_between(str(body.get("first_at")), str(body.get("last_at")))
+        return web.json_response({"events": to_json_data(found)})
 
     async def _verdict(self, request: web.Request) -> web.Response:
         self._session(request)
@@ -319,11 +303,11 @@ class WebServer:
         name = body.get("query")
         if not isinstance(name, str) or name not in QUERIES:
             return _error(400, f"there is no query {name!r}")
-        if name in ADMIN_QUERIES and role < Role.ADMINISTER:
+        if role < role_of(name):
             return _error(403, f"role '{role.name.lower()}' may not do this")
         try:
             arguments = parse_arguments(name, QUERIES[name], body)
-        except InvalidTask as error:
+        except InvalidRequest as error:
             return _error(400, str(error))
         return web.json_response(await self._live.queries.ask(name, arguments))
 
@@ -331,11 +315,11 @@ class WebServer:
         self._session(request)
         body = await _json(request)
         try:
-            offered = find_command(body)
-            arguments = parse_arguments(body["action"], offered.command, body, offered.target)
-        except InvalidTask as error:
+            action = find_action(body)
+            arguments = parse_arguments(body["action"], action.command, body, action.required)
+        except InvalidRequest as error:
             return _error(400, str(error))
-        return await self._respond_with(partial(question, command=offered.command), arguments=arguments)
+        return await self._respond_with(partial(question, command=action.command), arguments=arguments)
 
     async def _respond_with(self, query: Callable[..., Answer], **arguments: Any) -> web.Response:
         try:
@@ -349,15 +333,16 @@ class WebServer:
         by = user.name if _ADDRESS.get() == ROOT.address else f"{user.name} at {_ADDRESS.get()}"
         body = await _json(request)
         # The request may be a retry of one that the last node has carried out before a failover.
-        if body.get("server", self._server_id) != self._server_id:
+        is_known = self._jobs.board.find(str(body.get("id"))) is not None
+        if not is_known and body.get("server", self._server_id) != self._server_id:
             return _error(409, "another server answers now; check whether this was done before you retry")
         try:
-            task = self._tasks.start(body, user.role, by)
+            job = self._jobs.start(body, user.role, by)
         except NotAllowed as error:
             return _error(403, str(error))
-        except InvalidTask as error:
+        except InvalidRequest as error:
             return _error(400, str(error))
-        return web.json_response(to_json_data(task))
+        return web.json_response(to_json_data(job))
 
 
 def _caller(user: WebUser) -> Caller:
@@ -370,15 +355,14 @@ def _cookie_name(request: web.Request) -> str:
     return f"ctdbpy-{hashlib.sha256(origin).hexdigest()[:8]}"
 
 
-def _files() -> Mapping[str, tuple[str, bytes, str]]:
-    """Load the static files: name -> (content type, body, ETag)."""
-    found = {}
-    for file in (resources.files("ctdbpy.api.web") / "static").iterdir():
-        kind = _TYPES.get(file.name.rpartition(".")[2])
-        if kind is not None:
+def _load_files(folder: Traversable, prefix: str = "") -> Iterator[tuple[str, tuple[str, bytes, str]]]:
+    """Yield the path of each static file, with its content type, body and ETag."""
+    for file in folder.iterdir():
+        if file.is_dir():
+            yield from _load_files(file, f"{prefix}{file.name}/")
+        elif kind := _TYPES.get(file.name.rpartition(".")[2]):
             body = file.read_bytes()
-            found[file.name] = kind, body, f'"{hashlib.sha256(body).hexdigest()[:16]}"'
-    return found
+            yield prefix + file.name, (kind, body, f'"{hashlib.sha256(body).hexdigest()[:16]}"')
 
 
 def _is_encrypted(request: web.Request) -> bool:

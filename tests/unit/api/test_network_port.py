@@ -28,7 +28,8 @@ from ctdbpy.servers.api import api_server
 from ctdbpy.servers.api.api_database import PORT_KEY, PortSetting, parse_port_setting
 from ctdbpy.servers.api.records import CertificateAuthority, parse_ca, parse_shared_certificate
 from ctdbpy.wire.constants import NodeFlag
-from tests.cluster.api_server import CLUSTER_WORDS, login_link, open_page, see
+from tests.cluster.api_server import login_link
+from tests.cluster.page import CLUSTER_WORDS, open_page
 from tests.unit.api.test_guards import post
 from tests.unit.api.test_server import running_api
 from tests.unit.daemon.conftest import LIMIT_S, wait_until
@@ -228,11 +229,10 @@ def test_a_single_servers_page_shows_nothing_of_a_cluster(tmp_path):
     with (
         running_api(tmp_path, listens_at_once=False) as api,
         login_link(api.daemon.socket) as link,
-        open_page(link) as browser,
+        open_page(link) as page,
     ):
-        browser.click("#internals > summary")
-        see(browser, "#page", "Server", "Event scripts")
-        text = browser.value("document.body.innerText")
+        text = page.read_all_views()
+    assert "Server" in text and "Event scripts" in text
     assert [words for words in CLUSTER_WORDS if words in text] == []
 
 

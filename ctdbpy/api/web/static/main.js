@@ -1,195 +1,108 @@
 // SPDX-License-Identifier: GPL-3.0-or-later
-// Logs in, follows the server's messages, and dispatches user input to the modules.
+// Logs in, follows the server's messages, and draws the page.
 
-import * as actions from "./actions.js";
-import * as alerts from "./alerts.js";
-import * as changes from "./changes.js";
-import * as clients from "./clients.js";
-import { showNodes, showTitle, showVerdict } from "./cluster.js";
-import { byId, formatClock, isCluster, setNodes, nodeName, setClock, h, show } from "./dom.js";
-import * as domain from "./domain.js";
-import * as graphs from "./graphs.js";
-import * as incidents from "./incidents.js";
-import * as luns from "./luns.js";
-import { showScripts } from "./scripts.js";
-import { follow, logIn, logOut, session, popLinkToken } from "./session.js";
-import * as shares from "./shares.js";
-import { showDatabases, showFences } from "./storage.js";
-import * as users from "./users.js";
-
-let status = null;
-let seenAt = null;
-let runs = [];
-let hot = [];
-let isDrawScheduled = false;
-
-// Draws once for all messages that arrive together.
-function draw() {
-  if (isDrawScheduled) return;
-  isDrawScheduled = true;
-  setTimeout(() => {
-    isDrawScheduled = false;
-    if (!status || document.hidden) return;
-    showVerdict(status);
-    showOverview();
-    actions.showTasks();
-    shares.showShares(status);
-    luns.showLuns();
-    clients.showClients();
-    users.showUsers();
-    alerts.showAlerts();
-    domain.showDomain(status);
-    showNodes(status, graphs.newest());
-    incidents.showIncidents(status.nodes);
-    changes.showChanges();
-    graphs.showGraphs(status.nodes);
-    graphs.showHot(hot);
-    showScripts(runs, status.nodes);
-  });
-}
-
-function showOverview() {
-  const tiles = [
-    ["Load", "#clients", clients.load()],
-    ["Shares", "#shares", shares.served(status)],
-    ["Fullest share", "#shares", shares.fullest()],
-    ["Last problem", "#incidents", incidents.lastProblem()],
-  ];
-  show(byId("overview"), tiles.map(([title, href, { level, value, detail }]) =>
-    h("a", { href, class: level, "data-key": title }, h("span", {}, title), h("b", {}, value), h("small", {}, detail))));
-}
+import { byId } from "./dom.js";
+import { setClock } from "./format.js";
+import { setJobs, setServer, showJobs } from "./parts/jobs.js";
+import { showTitle, showVerdict } from "./parts/verdict.js";
+import { showView } from "./router.js";
+import { follow, logIn, popLinkToken, session } from "./session.js";
+import { forget, onRedraw, outdate, redraw, state } from "./store.js";
 
 const HANDLERS = {
   hello(data) {
     Object.assign(session, data.session, { actions: data.actions });
-    actions.setServer(data.server);
+    state.address = data.address;
+    setServer(data.server);
+    outdate();
   },
   status(data) {
-    status = data;
-    setNodes(status.nodes);
-    document.body.classList.toggle("cluster", isCluster());
-    actions.updateState({ status });
-    // Another node may see the cluster differently, for example if a cable is pulled.
-    const own = status.nodes.find((node) => node.this_node);
-    byId("about").textContent = `${isCluster() ? `as ${nodeName(own)} sees it · ` : ""}${session.name} may ${session.role}`;
+    state.status = data;
+    // It may be an old one. The message "alive" follows if it is not.
+    if (!state.seenAt) state.lost ??= "the node has not answered yet";
   },
   alive(data) {
     setClock(data.at);
-    if (data.problem) return showLost(data.problem);
-    seenAt = data.at;
-    byId("stale").hidden = true;
-    document.body.classList.remove("stale");
-    if (status) showTitle(status.verdict);
+    if (data.problem) return onLost(data.problem);
+    Object.assign(state, { seenAt: data.at, lost: null });
+    if (state.status) showTitle(state.status.verdict);
   },
-  verdict: showTitle,
-  events: (data) => incidents.add(data.events),
-  changes: changes.setChanges,
-  timeline: incidents.setTimeline,
-  shares: (data) => shares.setList("shares", data),
-  exports: (data) => shares.setList("exports", data),
-  luns: luns.setLuns,
-  clients: clients.setClients,
-  users: users.setAccounts,
-  "local-groups": users.setAccounts,
-  alerts: alerts.setReceivers,
-  figures(data) {
-    graphs.add(data.samples);
-    hot = data.hot_records ?? hot;
+  verdict(data) {
+    showTitle(data);
+    // A hidden tab hears nothing else, so what it has drawn is old when it comes back.
+    state.lost = "this tab was in the background";
   },
-  scripts(data) {
-    runs = data.runs;
+  timeline(data) {
+    state.timeline = data;
   },
-  fences: showFences,
-  databases: showDatabases,
-  tasks: (data) => actions.updateState({ tasks: data.tasks }),
+  jobs: (data) => setJobs(data.jobs),
+  changed: outdate,
 };
 
-function showLost(why) {
-  const other = `The page tries again${isCluster() ? "; 'ctdbctl page' on another node opens that node's view" : ""}.`;
-  const message = seenAt ? `What you see is from ${formatClock(seenAt)}. ${other} Reason: ${why}` : `${other} Reason: ${why}`;
-  byId("stale").hidden = false;
-  byId("stale").textContent = message;
-  document.body.classList.add("stale");
+function onLost(why) {
+  state.lost = why;
   document.title = "? UNKNOWN: this node does not answer";
+  redraw();
 }
 
-// A browser may freeze a hidden tab. Its title must not go on saying OK.
-document.addEventListener("freeze", () => {
-  document.title = "? UNKNOWN: the browser has paused this tab";
+onRedraw(() => {
+  if (document.hidden || byId("page").hidden) return;
+  showVerdict();
+  showView();
+  showJobs();
 });
+
+// Ages and deadlines go on without a message.
+setInterval(redraw, 1000);
+document.addEventListener("visibilitychange", redraw);
+
+// A browser may freeze a hidden tab. Its title must not go on saying OK.
+document.addEventListener("freeze", () => onLost("the browser has paused this tab"));
+
+// Another link may be opened in a tab that shows this page already.
+addEventListener("hashchange", () => location.hash.startsWith("#login=") && location.reload());
 
 async function run() {
   const token = popLinkToken();
-  let why = "";
-  if (token) why = await logIn(token).then(() => "", (error) => error.message);
+  let why = token ? await tryLogIn(token) : "";
   for (;;) {
     if (!why) {
       byId("login").hidden = true;
       byId("page").hidden = false;
       why = await follow((kind, data) => {
         HANDLERS[kind]?.(data);
-        draw();
-      }, showLost);
+        redraw();
+      }, onLost);
     }
-    byId("ask").close();
-    byId("page").hidden = true;
-    byId("login").hidden = false;
-    byId("login-why").textContent = why;
-    document.title = "ctdbpy: log in";
-    byId("token").focus();
+    showLogin(why);
     why = await nextLogin();
   }
 }
 
+function showLogin(why) {
+  forget();
+  byId("ask").close();
+  byId("view").replaceChildren();
+  byId("page").hidden = true;
+  byId("login").hidden = false;
+  if (why) byId("login-why").textContent = why;
+  document.title = "ctdbpy: log in";
+  byId("token").focus();
+}
+
+// Returns why it has failed, or "".
+const tryLogIn = (token) => logIn(token).then(() => "", (error) => error.message);
+
 function nextLogin() {
   return new Promise((done) => {
-    byId("login-form").addEventListener("submit", async (event) => {
+    byId("login-form").addEventListener("submit", (event) => {
       event.preventDefault();
       const token = byId("token").value.trim();
       byId("token").value = "";
-      done(await logIn(token).then(() => "", (error) => error.message));
+      byId("login-why").textContent = "";
+      done(tryLogIn(token));
     }, { once: true });
   });
 }
-
-// -- user input ---------------------------------------------------------------------------------------------
-
-document.addEventListener("click", (event) => {
-  const button = event.target.closest("button");
-  if (!button) return;
-  const { act, menu, address, move, node, only, about, all, form, subject, file, dismiss } = button.dataset;
-  if (about) actions.showNodeDetails(Number(about));
-  else if (all) actions.confirmClusterAction(all);
-  else if (form) ({ ...shares.FORMS, ...luns.FORMS, ...users.FORMS, ...alerts.FORMS, ...domain.FORMS })[form](subject);
-  else if (file) clients.explainFile(file);
-  else if (act) actions.act(act, Number(node));
-  else if (dismiss) actions.dismiss(dismiss);
-  else if (menu) actions.menu(Number(menu));
-  else if (address) actions.about(address);
-  else if (move) actions.move(move, Number(node));
-  else if (only) graphs.toggle(Number(only));
-  else if (button.id === "domain-refresh") domain.refresh();
-  else if (button.id === "logout") logOut().then(() => location.reload());
-  draw();
-});
-
-document.addEventListener("change", (event) => {
-  if (event.target.id === "range") {
-    incidents.setRange(event.target.value);
-    draw();
-  }
-});
-
-for (const kind of ["pointermove", "pointerleave"]) {
-  byId("graphs").addEventListener(kind, (event) => {
-    const plot = event.target.closest?.("svg");
-    const box = plot?.getBoundingClientRect();
-    graphs.hoverAt(box && kind === "pointermove" ? (event.clientX - box.left) / box.width : null);
-    draw();
-  });
-}
-
-// Another link may be opened in a tab that shows this page already.
-addEventListener("hashchange", () => location.hash.startsWith("#login=") && location.reload());
 
 run();

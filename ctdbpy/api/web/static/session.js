@@ -8,6 +8,8 @@
 const KEY = "ctdbpy-key";
 const RETRY_MS = [100, 500, 1000, 2000, 5000];
 const HIDDEN_POLL_MS = 3000;
+// The server confirms the verdict every two seconds. Other messages do not prove that it is current.
+const SILENCE_MS = 7000;
 
 export class LoggedOut extends Error {}
 // The server has refused a request, and says why.
@@ -19,6 +21,9 @@ export const session = { role: "view", name: "", actions: [] };
 // The action with this name, if the session may run it.
 export const actionOf = (name) => session.actions.find((action) => action.name === name);
 
+// Ends the current stream of messages.
+let stream = null;
+
 const headers = () => ({ "Content-Type": "application/json", "X-Ctdbpy-Key": localStorage.getItem(KEY) ?? "" });
 
 export async function post(path, body, signal) {
@@ -29,17 +34,17 @@ export async function post(path, body, signal) {
   return data;
 }
 
-// Asks the nodes. A failure is returned as { error }.
-export const query = (name, values) => post("query", { ...values, query: name }).catch((error) => ({ error: error.message }));
-
 export async function logIn(token) {
   const data = await post("login", { token });
   localStorage.setItem(KEY, data.key);
 }
 
+// The key goes first, because a node that is silent would leave it in the browser.
 export async function logOut() {
-  await post("logout").catch(() => {});
+  const request = post("logout", {}, AbortSignal.timeout(SILENCE_MS));
   localStorage.removeItem(KEY);
+  stream?.abort();
+  return request;
 }
 
 // The token of a link: behind the #, so that it reaches neither logs nor other pages. It is removed at once.
@@ -53,7 +58,9 @@ export function popLinkToken() {
 // the page is hidden it gets only the verdict. Returns when the session has ended, with the reason.
 export async function follow(onMessage, onLost) {
   for (let tries = 0; ; tries++) {
-    const stop = new AbortController();
+    // This tab or another one has logged out.
+    if (!localStorage.getItem(KEY)) return "";
+    const stop = (stream = new AbortController());
     const hide = () => document.hidden && stop.abort();
     document.addEventListener("visibilitychange", hide);
     try {
@@ -94,9 +101,6 @@ async function followHidden(onMessage, onLost) {
     });
   }
 }
-
-// The server confirms the verdict each second. Other messages do not prove that it is current.
-const SILENCE_MS = 6000;
 
 async function read(stop, onMessage) {
   let timer = 0;

@@ -4,11 +4,11 @@
 from __future__ import annotations
 
 from ctdbpy.admin.commands.counters import HotRecord, merge_hot_records
-from ctdbpy.api.web.graphs import Reading, moving_records
+from ctdbpy.api.web.graphs import moving_records
 
 
 def reading(*records):
-    return Reading("", {}, {}, merge_hot_records(HotRecord("locking.tdb", *each) for each in records))
+    return merge_hot_records(HotRecord("locking.tdb", *each) for each in records)
 
 
 def test_a_record_is_contested_if_it_has_moved_on_any_node():

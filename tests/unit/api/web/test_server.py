@@ -16,11 +16,12 @@ from typing import Any
 import aiohttp
 import pytest
 
-from ctdbpy.admin.commands.definition import DEFINITIONS, Role
-from ctdbpy.admin.commands.table import ROLES
+from ctdbpy.admin.commands.definition import DEFINITIONS
+from ctdbpy.admin.commands.table import is_change
 from ctdbpy.admin.logins.login_links import PAGE_SOCKET, make_link
 from ctdbpy.api.command_runner import CommandRunner
 from ctdbpy.api.web import live, queries
+from ctdbpy.api.web.actions import ACTIONS
 from ctdbpy.api.web.server import KEY_HEADER, WebServer, link_validator
 from ctdbpy.host.unix_socket import ListeningSocket
 from tests.unit.daemon.conftest import LIMIT_S, Daemon
@@ -100,7 +101,7 @@ def test_without_a_session_only_the_empty_page_is_served(daemon: Daemon) -> None
             )
         async with page.http.get(f"{URL}/live") as answer:
             assert (answer.status, await answer.json()) == (401, {"error": ""})
-        for path in ("why", "act", "query", "question", "verdict", "logout"):
+        for path in ("events", "act", "query", "question", "verdict", "logout"):
             assert (await page.post(path, ORDER))[0] == 401
         assert (await page.post("login", {"token": "guessed"}))[0] == 401
         for path in ("../server.py", "server.py", "__init__.py", "%2e%2e/server.py"):
@@ -139,16 +140,16 @@ def test_an_order_is_carried_out_once_and_shown(daemon: Daemon) -> None:
             if kind == "hello":
                 assert data["session"] == {"name": "anna", "role": "administer"}
                 disable = next(each for each in data["actions"] if each["name"] == "disable")
-                assert "{node} will serve no public addresses" in disable["question"]
+                assert disable["has_question"]
                 first, again = [await page.post("act", ORDER) for _ in range(2)]
                 assert first[0] == again[0] == 200 and first[1]["id"] == again[1]["id"]
             if kind == "status":
                 status = data
-            if kind == "tasks" and data["tasks"][0]["state"] != "running":
-                assert [task["progress"] for task in data["tasks"]] == ["node 0 is disabled"]
+            if kind == "jobs" and data["jobs"][0]["state"] != "running":
+                assert [job["progress"] for job in data["jobs"]] == ["node 0 is disabled"]
                 kinds.add("done")
             if (
-                kinds >= {"done", "events", "figures", "alive"}
+                kinds >= {"done", "changed", "timeline", "alive"}
                 and status
                 and "DISABLED" in status["nodes"][0]["state"]
             ):
@@ -184,9 +185,16 @@ def test_wrong_orders_are_refused(daemon: Daemon) -> None:
     run(daemon, story)
 
 
-def test_each_query_needs_the_role_of_its_command() -> None:
-    for name, query in queries.QUERIES.items():
-        assert ROLES[query] == (Role.ADMINISTER if name in queries.ADMIN_QUERIES else Role.VIEW)
+@pytest.mark.release
+def test_a_viewer_can_run_no_action_and_no_query_of_a_higher_role(daemon: Daemon) -> None:
+    async def story(page: Page) -> None:
+        await page.log_in(daemon.socket.parent, "view")
+        for name in ACTIONS:
+            assert (await page.post("act", {**ORDER, "action": name}))[0] == 403, name
+        for name in ("directories", "groups", "access", "share-options", "share-grant", "share-revoke"):
+            assert (await page.post("query", {"query": name}))[0] == 403, name
+
+    run(daemon, story)
 
 
 def test_a_change_that_is_asked_as_a_query_is_only_a_dry_run() -> None:
@@ -194,10 +202,38 @@ def test_a_change_that_is_asked_as_a_query_is_only_a_dry_run() -> None:
         async def run_uncached(self, command, *, pool, **arguments):
             return arguments
 
-    changes = [name for name, query in queries.QUERIES.items() if DEFINITIONS[query].is_change]
+    changes = [name for name, query in queries.QUERIES.items() if query in DEFINITIONS and is_change(query)]
     assert changes
     for name in changes:
-        assert asyncio.run(queries.SlowQueries(Runner()).ask(name, {"dry_run": False})) == {"dry_run": True}
+        assert asyncio.run(queries.Queries(Runner()).ask(name, {"dry_run": False})) == {"dry_run": True}
+
+
+def test_a_query_that_began_before_a_change_does_not_answer_one_after_it() -> None:
+    class Runner:
+        stored = "old"
+
+        async def run_uncached(self, command, *, pool):
+            read = self.stored
+            await asyncio.sleep(0)
+            has_read.set()
+            await may_answer.wait()
+            return {"value": read}
+
+    async def main() -> list:
+        runner = Runner()
+        asker = queries.Queries(runner)
+
+        async def ask_after_a_change():
+            await has_read.wait()
+            runner.stored = "new"
+            asker.outdate()
+            may_answer.set()
+            return await asker.ask("shares", {})
+
+        return await asyncio.gather(asker.ask("shares", {}), ask_after_a_change())
+
+    has_read, may_answer = asyncio.Event(), asyncio.Event()
+    assert asyncio.run(main()) == [{"value": "old"}, {"value": "new"}]
 
 
 def test_queries_that_hang_are_limited_and_do_not_block_the_verdict(daemon: Daemon, monkeypatch) -> None:
@@ -237,7 +273,7 @@ def test_a_password_reaches_neither_the_log_nor_other_browsers(daemon: Daemon, c
         await page.post("act", ORDER | join)
         async for kind, data in page.messages():
             assert "s3cret" not in str(data)
-            if kind == "tasks" and data["tasks"][0]["state"] == "failed":
+            if kind == "jobs" and data["jobs"][0]["state"] == "failed":
                 break
 
     run(daemon, story)
@@ -249,20 +285,40 @@ def test_a_page_that_does_not_read_loses_its_connection(monkeypatch: pytest.Monk
 
     async def main() -> None:
         told = live.LiveFeed(CommandRunner("no daemon"))
+        told.publish("status", {})
         slow, quick = told.subscribe(), told.subscribe()
         for stream in (slow, quick):
-            assert (await anext(stream)).startswith(b"event: events")
-            assert (await anext(stream)).startswith(b"event: figures")
+            assert (await anext(stream)).startswith(b"event: status")
         for number in range(20):
-            told.publish("tasks", number)
-            assert await anext(quick) == live.encode_event("tasks", number)
+            told.publish("jobs", number)
+            assert await anext(quick) == live.encode_event("jobs", number)
         assert [each async for each in slow] == []
 
     asyncio.run(main())
 
 
+def test_a_browser_that_connects_while_the_daemon_hangs_is_not_told_that_all_is_current(
+    daemon: Daemon, monkeypatch
+) -> None:
+    async def first_kinds(feed: live.LiveFeed) -> list[bytes]:
+        stream = feed.subscribe()
+        kinds = [await anext(stream)]
+        feed.close()
+        return [each.split()[1] for each in [*kinds, *[each async for each in stream]]]
+
+    async def main() -> None:
+        feed = live.LiveFeed(CommandRunner(daemon.socket))
+        await feed._poll_status()
+        monkeypatch.setattr(live, "_ALIVE_S", LIMIT_S)
+        assert await first_kinds(feed) == [b"status", b"alive"]
+        monkeypatch.setattr(live, "_ALIVE_S", -1)
+        assert await first_kinds(feed) == [b"status"]
+
+    asyncio.run(main())
+
+
 def test_the_page_loads_nothing_from_elsewhere() -> None:
-    for file in STATIC.iterdir():
+    for file in STATIC.rglob("*.*"):
         text = file.read_text()
         found = set(re.findall(r"(?:https?:)?//[\w.]+", re.sub(r"(?m)^\s*//.*$", "", text)))
         assert found <= {"http://www.w3.org"}, file.name
