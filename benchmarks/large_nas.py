@@ -17,6 +17,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 
+from benchmarks.large_nas_page import measure_page
 from benchmarks.report import machine
 from ctdbpy.lab.bed import Bed
 from ctdbpy.lab.clients.smb import SmbConnection
@@ -132,5 +133,6 @@ def main(argv: Sequence[str] | None = None) -> int:
     began_s = time.monotonic()
     with Bed(options.nodes, ["smb"]) as bed, large_nas(bed, **sizes):
         print(f"set up in {time.monotonic() - began_s:.0f} s", file=sys.stderr, flush=True)
-        print(measure(bed, options.rounds))
+        print(measure(bed, options.rounds), flush=True)
+        print(f"\n{measure_page(bed, share_name(1), options.rounds)}")
     return 0
