@@ -127,7 +127,7 @@ def test_a_backup_is_made_and_listed(bed, page):
     (file,) = bed.lab.path("n0", "/cluster/backups").glob("*.tar.gz")
     bed.lab.path("n2", "/tmp/key").write_text("correct horse battery\n")
     bed.ctl(f"backup verify /cluster/backups/{file.name} --secrets /tmp/key", "n2")
-    decrypt = "gpg --homedir /tmp --batch --passphrase-file /tmp/key --decrypt"
+    decrypt = "gpg --homedir /tmp --batch --pinentry-mode loopback --no-symkey-cache --passphrase-file /tmp/key --decrypt"
     unpack = f"tar -xOf /cluster/backups/{file.name} --wildcards '*.gpg' | {decrypt} | tar -tz"
     assert "passdb.tdb" in bed.lab.shell("n2", unpack)
 
@@ -212,6 +212,6 @@ def test_a_locked_file_is_explained_and_closed_by_force(bed, page):
         page.open("close", "/cluster/work/budget")
         page.see("#ask-body", "/cluster/work/budget on node 1.xlsx", "unsaved changes")
         assert page.submit()
-        page.see("#list", "No file is open")
+        page.see("#list", "No open file was found")
         with pytest.raises(smb.SmbError, match="FILE_CLOSED"):
             client.call(smb.write(handle, 0, b"late"))

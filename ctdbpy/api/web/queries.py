@@ -131,6 +131,8 @@ class Queries:
             result |= await asyncio.to_thread(to_json_data, answer)
             if name in _DRY_RUNS and result.get("warning"):
                 result["warning"] = say(result["warning"])
+            if result.get("warnings"):
+                result["warnings"] = [say(each) for each in result["warnings"]]
         except CtdbpyError as error:
             result["error"] = say(str(error))
         finally:

@@ -29,7 +29,7 @@ export const clientList = (id, rows, total) => [
   list(id, {
     rows,
     what: "clients",
-    empty: "No client is connected.",
+    empty: "No client was found.",
     key: (each) => `${each.node} ${each.client} ${each.client_port} ${each.user}`,
     columns: [
       { title: "From", value: (each) => each.client },
@@ -75,7 +75,7 @@ function renderFiles() {
 const fileList = ({ files }) => list("files", {
   rows: files,
   what: "open files",
-  empty: "No file is open.",
+  empty: "No open file was found.",
   key: (file) => `${file.path} (${file.handle})`,
   menu: fileItems,
   columns: [

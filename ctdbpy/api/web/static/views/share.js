@@ -22,10 +22,12 @@ export const featuresOf = (row) => [row.admits_guests && "guests", row.is_contin
 export function accessOfShare(row) {
   // In Samba's lists, %S is the share's name. For [homes], that is the name of its user.
   const resolve = (name) => name.replace("%S", row.share.toLowerCase() === "homes" ? "its owner" : row.share);
+  const named = [...row.write, ...row.read];
+  const ofOthers = row.is_read_only ? "read" : row.access === "rw" && !named.length ? "read and write" : "may connect";
   return [
     [row.is_read_only ? "read" : "write", row.write],
     ["read only", row.read],
-    [{ ro: "read", rw: "read and write" }[row.access] ?? "may connect", row.admits_all ? ["everybody"] : row.allow],
+    [ofOthers, row.admits_all ? ["everybody"] : row.allow.filter((name) => !named.includes(name))],
     ["group of the directory", row.group ? [`@${row.group}`] : []],
     ["refused", row.deny],
     ["only from", row.hosts_allow],
