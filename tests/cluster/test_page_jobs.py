@@ -127,7 +127,7 @@ def test_a_backup_is_made_and_listed(bed, page):
     (file,) = bed.lab.path("n0", "/cluster/backups").glob("*.tar.gz")
     bed.lab.path("n2", "/tmp/key").write_text("correct horse battery\n")
     bed.ctl(f"backup verify /cluster/backups/{file.name} --secrets /tmp/key", "n2")
-    decrypt = "gpg --homedir /tmp --batch --pinentry-mode loopback --no-symkey-cache --passphrase-file /tmp/key --decrypt"
+    decrypt = "gpg --homedir /tmp --batch --pinentry-mode loopback --passphrase-file /tmp/key -d"
     unpack = f"tar -xOf /cluster/backups/{file.name} --wildcards '*.gpg' | {decrypt} | tar -tz"
     assert "passdb.tdb" in bed.lab.shell("n2", unpack)
 
