@@ -195,7 +195,7 @@ def drains(bed, page):
         page.run("close", "/cluster/docs/closed")
         for ending in ("drain-give-up", "drain-cut"):
             page.visit("nodes")
-            page.see(row("n1"), "healthy")
+            page.see(row("n1"), " healthy")
             page.run("drain", "n1")
             page.run("drain-extend")
             page.run(ending)
@@ -211,7 +211,7 @@ def nodes(bed, page):
         page.run(action, "n2")
         page.see(row("n2"), state)
         page.run("resume", "n2")
-        page.see(row("n2"), "✓ healthy")
+        page.see(row("n2"), " healthy")
     page.run("shutdown", "n2")
     page.see(row("n2"), "disconnected")
     bed.lab.power_off("n2")

@@ -37,7 +37,7 @@ function renderInput(field, common) {
   const typed = { ...common, required: field.is_required, autocomplete: "off", autocapitalize: "off", spellcheck: "false" };
   if (field.isLines) return h("textarea", { ...typed, rows: 3 }, field.value.join("\n"));
   if (field.kind === "number") return h("input", { ...typed, type: "number", min: 0, value: field.value || null });
-  if (field.kind === "secret") return renderSecret(h("input", { ...typed, type: "password", autocomplete: "new-password" }), field);
+  if (field.kind === "secret") return renderSecret(h("input", { ...typed, type: "password" }), field);
   const input = h("input", { ...typed, value: [field.value ?? ""].flat().join(", "), list: field.suggest && `${common.id}-choices` });
   return [input, field.suggest && renderSuggestions(input, field)];
 }
