@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import os
 import statistics
+import sys
 import time
 
 from ctdbpy.lab.bed import Bed
@@ -26,6 +27,7 @@ def measure_page(bed: Bed, share: str, rounds: int) -> str:
     with page_of(bed.lab) as page:
         for view in (*VIEWS, f"shares/smb/{share}"):
             times_s = [_load_s(page, view) for _ in range(rounds)]
+            print(view, *(f"{each:.2f}" for each in times_s), file=sys.stderr, flush=True)
             lines.append(f"| {view} | {statistics.median(times_s):.2f} | {max(times_s):.2f} |")
         page.visit("overview")
         opened = _cores(bed)

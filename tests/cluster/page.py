@@ -85,8 +85,9 @@ class Page:
         return self.browser.value(f"{_element(selector)}.innerText")
 
     def read_all_views(self):
+        """The page's own words, so without the daemon's log."""
         texts = []
-        for view in VIEWS:
+        for view in (each for each in VIEWS if each != "events/log"):
             self.visit(view)
             texts.append(self.text("#page"))
         return "\n".join(texts)

@@ -214,8 +214,32 @@ def nodes(bed, page):
         page.see(row("n2"), " healthy")
     page.run("shutdown", "n2")
     page.see(row("n2"), "disconnected")
+    bed.start_daemon("n2")
+    bed.wait_balanced()
+
+
+def failed_fence(bed, page):
+    bed.ctl("config set 'fence command' /usr/bin/false --yes")
+    bed.on_all_nodes(bed.restart_daemon)
+    bed.wait_balanced()
     bed.lab.power_off("n2")
+    page.visit("events/problems")
+    page.see("#findings", "“Confirm that it is off” for node 2")
+    page.visit("nodes")
     page.run("confirm-off", "n2")
 
 
-PARTS = (leave_and_join, users, shares, risks, exports, luns, alerts, backups, addresses, drains, nodes)
+PARTS = (
+    leave_and_join,
+    users,
+    shares,
+    risks,
+    exports,
+    luns,
+    alerts,
+    backups,
+    addresses,
+    drains,
+    nodes,
+    failed_fence,
+)
