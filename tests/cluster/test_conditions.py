@@ -89,9 +89,9 @@ class Observer:
     def expect_page(self, nodes: str, shares: str) -> None:
         def is_shown() -> bool:
             shown = []
-            for view, names in (("nodes", self.bed.lab.nodes), ("shares", NAMES)):
+            for view in ("nodes", "shares"):
                 self.page.visit(view)
-                shown.append(list(map(self.page.browser.value(ROW_STATES).get, names)))
+                shown.append(list(map(self.page.browser.value(ROW_STATES).get, NAMES)))
             print(shown)
             return shown == [nodes.split(), shares.split()]
 

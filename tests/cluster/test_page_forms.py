@@ -36,7 +36,7 @@ def test_each_form_runs_its_job():
 
 def smbclient(bed, command):
     return bed.lab.shell(
-        "c0", f"smbclient -s /dev/null //{bed.addresses[1]}/docs -U nina%{PASSWORD} -c '{command}'"
+        "c0", f"smbclient -s /dev/null //{bed.addresses[1]}/plans -U nina%{PASSWORD} -c '{command}'"
     )
 
 
@@ -75,11 +75,11 @@ def users(_bed, page):
 
 def shares(bed, page):
     page.visit("shares")
-    page.run("share-add", share="old", path="/cluster/docs", snapshots="daily=7")
-    page.run("share-rename", "old", name="docs")
-    page.run("share-set", "docs", quota="1G")
-    page.run("share-options", "docs", option="hide dot files = no")
-    page.visit("shares/smb/docs")
+    page.run("share-add", share="old", path="/cluster/plans", snapshots="daily=7")
+    page.run("share-rename", "old", name="plans")
+    page.run("share-set", "plans", quota="1G")
+    page.run("share-options", "plans", option="hide dot files = no")
+    page.visit("shares/smb/plans")
     page.run("share-grant", account="nina")
     smbclient(bed, "put /etc/hostname file")
     page.run("share-snapshot")
@@ -87,7 +87,7 @@ def shares(bed, page):
     listed = page.text("#snapshots tbody tr:has(td) small")
     assert bed.lab.shell("n1", f"ls -d '{listed}'") and "@GMT-" in smbclient(bed, "allinfo file")
     for _on_and_off in range(2):
-        page.run("share-continuous", "docs", timeout_s=SLOW_S)
+        page.run("share-continuous", "plans", timeout_s=SLOW_S)
         bed.wait_balanced()
 
     bed.lab.shell("n0", "mkdir /cluster/hand; net conf addshare hand /cluster/hand writeable=y")
@@ -187,12 +187,12 @@ def addresses(bed, page):
 
 def drains(bed, page):
     with bed.lab.network("c0"):
-        client = smb.SmbConnection(bed.holders()["n1"][0], "docs", "nina", PASSWORD)
+        client = smb.SmbConnection(bed.holders()["n1"][0], "plans", "nina", PASSWORD)
     with closing(client):
         for name in ("closed", "held"):
             client.call(smb.create(name, smb.READ_AND_WRITE, smb.OPEN_IF))
         page.visit("clients/files")
-        page.run("close", "/cluster/docs/closed")
+        page.run("close", "/cluster/plans/closed")
         for ending in ("drain-give-up", "drain-cut"):
             page.visit("nodes")
             page.see(row("n1"), " healthy")

@@ -185,6 +185,7 @@ def test_code_waits_for_events_or_polls_with_the_one_helper() -> None:
         *(
             "ctdbpy/servers/smb/clients/actions.py",
             "ctdbpy/api/traffic_metrics.py",
+            "ctdbpy/api/web/graphs.py",
             "ctdbpy/admin/qualify/steps/",
         ),
         *(

@@ -26,7 +26,7 @@ def trees() -> dict[Path, ast.Module]:
 
 def code_name(node: ast.AST) -> str:
     is_code = isinstance(node, ast.Attribute) and getattr(node.value, "id", "") == "codes"
-    return node.attr if is_code and node.attr not in ("CATALOGUE", "NOTES") else ""
+    return node.attr if is_code and node.attr not in ("CATALOGUE", "NOTES", "SECTIONS") else ""
 
 
 def test_each_code_is_named_as_its_constant_and_is_used(trees) -> None:
