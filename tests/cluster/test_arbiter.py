@@ -30,13 +30,13 @@ def test_one_node_serves_with_the_vote_and_a_stale_one_waits():
         cluster.up()
         scene = Scene(cluster)
         scene.serves(*lab.nodes)
-        shows("n0", "arbiter:       ready")
+        shows("n0", "arbiter: ready")
         assert cluster.tool("n0", "listnodes").stdout.count("\n") == 2
         lab.power_off(arbiter.HOST)
         shows("n0", "does not answer")
         cluster.tool("n1", "pstore", "kept.tdb", "who", "both")
         lab.power_on(arbiter.HOST)
-        shows("n0", "arbiter:       ready")
+        shows("n0", "arbiter: ready")
 
         lab.power_off("n1")
         scene.wait_said(r"lmasters \[0\]", "n0")
@@ -71,7 +71,7 @@ def test_the_advice_of_a_lone_survivor_works_without_the_other_node():
         def shows(text, command="status"):
             wait_until(f"{command}: {text}", lambda: text in run(command)[1], timeout_s=LIMIT_S)
 
-        shows("arbiter:       ready")
+        shows("arbiter: ready")
         assert run("node drain 1 --yes")[0] == 0
         lab.power_off("n0")
         shows("ctdbctl node resume 1")
