@@ -8,21 +8,25 @@ from __future__ import annotations
 
 import os
 import threading
+import time
 from pathlib import Path
+from typing import Final
 
 from ctdbpy.errors import ProtocolError, StoreError
-from ctdbpy.store.tdb import NOLOCK, Tdb
+from ctdbpy.store.tdb import NOLOCK, OpenError, Tdb
 from ctdbpy.wire.maintenance import Maintenance, record_key
 from ctdbpy.wire.records import RecordHeader
 
 #: libtdb lets a process open a file only once at a time.
 _open_lock = threading.Lock()
+#: While a commit or a recovery writes the file, libtdb does not open it for a reader without locks.
+_COMMIT_S: Final = 2.0
+_RETRY_S: Final = 0.005
 
 
 def fetch_maintenance(path: Path, address: str) -> Maintenance | None:
     """The record of the node with this private address; None if it has no valid one. Raises StoreError."""
-    with _open_lock, Tdb.open(path, flags=NOLOCK, open_flags=os.O_RDONLY) as tdb:
-        value = (tdb.fetch(record_key(address)) or b"")[RecordHeader.SIZE :]
+    value = _fetch(path, record_key(address))[RecordHeader.SIZE :]
     try:
         return Maintenance.unpack(value) if value else None
     except ProtocolError:
@@ -35,3 +39,15 @@ def read_maintenance(path: Path, address: str) -> Maintenance | None:
         return fetch_maintenance(path, address)
     except StoreError:
         return None
+
+
+def _fetch(path: Path, key: bytes) -> bytes:
+    deadline_s = time.monotonic() + _COMMIT_S
+    while True:
+        try:
+            with _open_lock, Tdb.open(path, flags=NOLOCK, open_flags=os.O_RDONLY) as tdb:
+                return tdb.fetch(key) or b""
+        except OpenError as error:
+            if error.errno or time.monotonic() >= deadline_s:
+                raise
+        time.sleep(_RETRY_S)
