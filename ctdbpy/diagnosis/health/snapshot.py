@@ -17,7 +17,7 @@ from ctdbpy.client.maintenance import maintenance_of
 from ctdbpy.client.mutes import read_mutes
 from ctdbpy.client.nfs_grace import GraceFile
 from ctdbpy.client.nodes import active, connected
-from ctdbpy.client.quorum import profiles_of
+from ctdbpy.client.quorum import profiles_of, quorum_of
 from ctdbpy.client.risks import risks_in
 from ctdbpy.client.sites import wan_allowance_s
 from ctdbpy.conditions import codes
@@ -94,6 +94,7 @@ def _collect_once(connection: Connection, peer_timeout_s: float) -> Snapshot:
     is_recovering, recovering_s = _recovery(connection, nodes, leader, report)
     profiles = profiles_of(connection)
     keepers = [pnn for pnn in pnns if pnn in profiles and FORWARDED_CLIENTS in profiles[pnn].features]
+    quorum = quorum_of(profiles, connection.pnn)
     return Snapshot(
         pnn=connection.pnn,
         nodes=nodes,
@@ -118,6 +119,7 @@ def _collect_once(connection: Connection, peer_timeout_s: float) -> Snapshot:
         hosts=hosts,
         nfs_grace=GraceFile(Path(connection.path)).reason(),
         forwarded=_forwarded(connection, keepers, peer_timeout_s or connection.timeout_s),
+        without_vote={node.pnn for node in nodes} - quorum.agreement.rule.voters if quorum else (),
     )
 
 

@@ -85,6 +85,7 @@ class Snapshot:
     nfs_grace: Why the NFS server of this node is in a grace period.
     forwarded: By pnn and address, how many SMB clients the node keeps although the address has left it.
     clocks_s: By pnn, for the nodes that were asked: their wall clocks at about the same moment.
+    without_vote: The nodes that do not count for the quorum, such as those of remote sites.
     """
 
     pnn: int
@@ -108,6 +109,7 @@ class Snapshot:
     nfs_grace: str = ""
     forwarded: Mapping[tuple[int, str], int] = field(default_factory=dict)
     clocks_s: Mapping[int, float] = field(default_factory=dict)
+    without_vote: Collection[int] = ()
 
     def flags(self, pnn: int) -> NodeFlag:
         return next((NodeFlag(node.flags) for node in self.nodes if node.pnn == pnn), NodeFlag(0))
@@ -138,6 +140,10 @@ class Snapshot:
     @property
     def unreached(self) -> list[int]:
         return [node.pnn for node in self.nodes if node.flags & NodeFlag.DISCONNECTED]
+
+    @property
+    def voters(self) -> list[int]:
+        return [node.pnn for node in self.nodes if node.pnn not in self.without_vote]
 
 
 @dataclass(frozen=True, slots=True)
@@ -294,6 +300,13 @@ def _why_no_service(snapshot: Snapshot) -> Condition:
     if waits := [each for code in (*_DELETIONS, *_RECOVERY_WAITS) for each in _warnings(snapshot, code)]:
         return waits[0]
     pnns = sorted(snapshot.active, key=lambda pnn: pnn != snapshot.pnn)
+    voters = snapshot.voters
+    absent = [pnn for pnn in voters if pnn in snapshot.unreached]
+    up, total = len(voters) - len(absent), len(voters)
+    is_outnumbered = 2 * up <= total and snapshot.leader is None
+    if is_outnumbered and up:
+        # The other nodes only wait for a leader.
+        pnns = [pnn for pnn in pnns if pnn in voters]
     suspensions = [each for pnn in pnns for each in _suspensions(snapshot, pnn)]
     failures = _warnings(snapshot, codes.RECOVERIES_FAIL)
     locks = _warnings(snapshot, *_LOCK_IS_UNUSABLE)
@@ -301,10 +314,8 @@ def _why_no_service(snapshot: Snapshot) -> Condition:
         return codes.NO_LEADER(because=locks[0].root)
     if suspensions:
         return suspensions[0]
-    total = len(snapshot.nodes)
-    up = total - len(snapshot.unreached)
-    if 2 * up <= total and snapshot.leader is None:
-        return codes.TOO_FEW_NODES(up=up, total=total, node=snapshot.pnn, absent=snapshot.unreached)
+    if is_outnumbered:
+        return codes.TOO_FEW_NODES(up=up, total=total, node=snapshot.pnn, absent=absent)
     if failures := failures or [condition_of(each) for each in snapshot.events[-1:] if each.kind == "blame"]:
         return codes.RECOVERY_BLOCKED(because=failures[0])
     return codes.NO_LEADER() if snapshot.leader is None else codes.RECOVERY_OVERDUE(leader=snapshot.leader)
@@ -339,7 +350,8 @@ def _is_cut_off(snapshot: Snapshot, why: Condition) -> bool:
         return False
     serving = [pnn for pnn in snapshot.active if not snapshot.reported(pnn, SUSPENDED)]
     # If only the link to the leader is down, a third node still serves.
-    return 2 * len(reached) <= len(snapshot.nodes) or (bool(serving) and snapshot.pnn not in serving)
+    votes = sum(pnn in reached for pnn in snapshot.voters)
+    return 2 * votes <= len(snapshot.voters) or (bool(serving) and snapshot.pnn not in serving)
 
 
 @check(Snapshot, Scope.STATUS)

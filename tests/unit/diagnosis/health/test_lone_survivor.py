@@ -3,11 +3,15 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 
 from ctdbpy.conditions import codes
+from ctdbpy.core.model.node_history import new_reason
 from ctdbpy.diagnosis.health.verdict import evaluate
 from ctdbpy.wire.constants import NodeFlag
+from ctdbpy.wire.extensions import SUSPENDED
 from ctdbpy.wire.maintenance import Maintenance
 from tests.unit.diagnosis.health.snapshots import GONE, ONE, UP, sight
 
@@ -43,6 +47,15 @@ def test_a_node_in_the_middle_of_its_drain_is_to_be_enabled():
 )
 def test_a_quorum_that_cannot_return_is_to_be_forced(code):
     assert "ctdbctl cluster force-quorum" in code(node=1, absent=[0]).repair
+
+
+@pytest.mark.parametrize("asked", [1, 2])
+def test_a_remote_node_is_no_part_of_the_majority(asked):
+    waits = new_reason(1, 2, 2, 0, SUSPENDED, codes.NO_LEASE_FROM_MAIN_SITE())
+    found = sight(GONE, 0, 0, leader=None, is_recovering=True, reasons=(waits,), without_vote={2})
+    outage = evaluate(replace(found, pnn=asked)).outage
+    assert "1 of 2 nodes is up" in outage.text
+    assert "ctdbctl cluster force-quorum" in outage.repair
 
 
 @pytest.mark.parametrize("why", [codes.NO_LEADER(), codes.MAY_NOT_LEAD(), codes.ALL_NODES_INACTIVE(node=1)])
