@@ -389,6 +389,13 @@ MAJORITY_NEEDS_DRAINED: Final = _code(
     "A drained node votes only for the leader, so the other nodes have too few votes to serve.",
     "resume a drained node, or start one that is off; the ban then ends by itself",
 )
+MAJORITY_NEEDS_ARBITER: Final = _code(
+    "majority_needs_arbiter",
+    _WARNING,
+    "only the leader can serve, because the arbiter stands in for {peers:nodes}",
+    "The arbiter votes for one node, so a node that is added meanwhile has too few votes to serve.",
+    "start the absent node, or remove it if it is gone for good; the ban then ends by itself",
+)
 NOTE: Final = _code("note", _OK, "{text}", "A remark that needs no action.")
 REPORTED_TEXT: Final = _code(
     "reported_text",

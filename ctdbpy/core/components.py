@@ -43,7 +43,7 @@ from ctdbpy.core.jobs import Jobs
 from ctdbpy.core.leader.monitor import ClusterMonitor
 from ctdbpy.core.leader.partial_failures import PartialFailures
 from ctdbpy.core.leader.reachability import Reachability
-from ctdbpy.core.leader.stopped_voters import StoppedVoters
+from ctdbpy.core.leader.serving_alone import ServingAlone
 from ctdbpy.core.membership.bans import Bans
 from ctdbpy.core.membership.deletions import Deletions
 from ctdbpy.core.membership.election.cluster_lock import ClusterLock
@@ -291,7 +291,7 @@ class Components:
             self.remote_nodes,
             self.flap_damping,
             self.reachability,
-            StoppedVoters(state, self.runner, self.bans),
+            ServingAlone(state, self.runner, self.bans),
             self.fencing,
             self.joint_quorum,
         )

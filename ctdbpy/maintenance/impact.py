@@ -246,7 +246,7 @@ def _outages(then: ClusterFacts) -> Iterator[tuple[str, str]]:
 def describe_lone_leader(quorum: QuorumConfig | None, flags: Mapping[int, int]) -> str:
     """Why only the leader could serve if the nodes had these flags; "" if others could, too.
 
-    Source: `core.leader.stopped_voters`.
+    Source: `core.leader.serving_alone`.
     """
     voters = {pnn: each for pnn, each in flags.items() if quorum and pnn in quorum.rule.voters}
     up = {pnn for pnn, each in voters.items() if not each & NodeFlag.DISCONNECTED}

@@ -92,7 +92,7 @@ BAN_FOR_DRAINED_MAJORITY: Final = Rule(
     purpose=Purpose.FAILOVER,
     scope=Scope.NODE,
     step="All nodes but the leader are banned",
-    evidence="the [majority](../concepts/quorum.md#a-majority) needs drained nodes",
+    evidence="the [majority](../concepts/quorum.md#a-majority) needs drained nodes, or the arbiter",
     end="enough nodes are resumed or started",
     look_alike="a node is stopped because it shuts down",
 )

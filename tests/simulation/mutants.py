@@ -512,6 +512,15 @@ TABLE: tuple[Mutant, ...] = (
         )
     ),
     Mutant(
+        "the arbiter's survivor changes to its new peer in one step",
+        shrinking_mistakes.a_successor_counts_at_once,
+        ("Converges",),
+        ("resize_replacing",),
+        nodes=2,
+        resizing=True,
+        arbiter=True,
+    ),
+    Mutant(
         "a retiring node keeps its vote",
         shrinking_mistakes.a_retiring_node_keeps_its_vote,
         ("SurvivorServes",),

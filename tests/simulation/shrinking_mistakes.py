@@ -39,6 +39,10 @@ def a_leaving_node_forgets_the_new_quorum(patch):
     patch.setattr(StaleCopies, "awaited", lambda _self: [])
 
 
+def a_successor_counts_at_once(patch):
+    patch.setattr(JointQuorum, "_rule_of_survivor", lambda _self: None)
+
+
 def a_retiring_node_keeps_its_vote(patch):
     patch.setattr(departures, "_is_retiring", lambda _state, _pnn: False)
 

@@ -138,3 +138,51 @@ def test_two_nodes_that_work_commit_without_their_arbiter():
     before = len(cluster.lineage.acknowledged)
     cluster.world.run(2)
     assert len(cluster.lineage.acknowledged) > before
+
+
+def with_one_lost(lost):
+    """The cluster, its administrator and the survivor."""
+    cluster = booted(resizing=True, everyday=True)
+    cluster.world.run(2)
+    cluster.nodes[lost].cut_power()
+    survivor = cluster.nodes[1 - lost]
+    assert cluster.world.run_until(lambda: survivor.node.state.lmasters == (survivor.pnn,), 10, 0.05)
+    return cluster, cluster.faults.administrator, survivor
+
+
+def has_failed_recovery(cluster):
+    return any(" recovery failed" in line for line in cluster.world.trace)
+
+
+@pytest.mark.parametrize("lost", [0, 1])
+def test_one_edit_replaces_a_lost_node(lost):
+    cluster = booted(resizing=True, everyday=True)
+    cluster.world.run(2)
+    administrator = cluster.faults.administrator
+    administrator.shrinking.replace_absent(cluster.nodes[lost], administrator.add)
+    assert cluster.world.run_until(lambda: serving(cluster) == [1 - lost, 2], 15, 0.05)
+    cluster.world.run(3)
+    assert not has_failed_recovery(cluster)
+
+    cluster.nodes[1 - lost].cut_power()
+    cluster.world.run(5)
+    assert serving(cluster) == [2]
+    cluster.heal_and_verify()
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+def test_a_node_that_is_added_while_one_is_away_waits_for_it(restarts):
+    cluster, administrator, survivor = with_one_lost(1)
+    administrator.add()
+    administrator.finish()
+    cluster.world.run(4)
+    if restarts:
+        survivor.crash()
+        survivor.boot()
+        cluster.world.run(6)
+    assert not cluster.world.run_until(lambda: serving(cluster) != [0], 10, 0.05)
+    assert not has_failed_recovery(cluster)
+
+    cluster.nodes[1].boot()
+    assert cluster.world.run_until(lambda: serving(cluster) == [0, 1, 2], 10, 0.05)
+    cluster.heal_and_verify()

@@ -32,6 +32,7 @@ from ctdbpy.admin.nas import change
 from ctdbpy.backup.collection import HostFile, collect_files
 from ctdbpy.client.connection import Refused, TimeUp
 from ctdbpy.client.nodes import Cluster, connected
+from ctdbpy.client.quorum import profiles_of, quorum_of
 from ctdbpy.config.configuration import load
 from ctdbpy.config.key_file import read_keys
 from ctdbpy.config.parsing.addresses import is_local_address
@@ -52,6 +53,7 @@ from ctdbpy.servers.smb.setup import read_configuration as read_samba
 from ctdbpy.servers.smb.smb_conf import SambaConfiguration
 from ctdbpy.system.ssh import LOCAL
 from ctdbpy.wire.cluster_keys import keys_text
+from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.controls import Control
 
 #: These belong to one host, or the node writes them itself when it finds the cluster in a domain.
@@ -112,6 +114,8 @@ def prepare_new(cluster: Cluster, paths: Paths, new: NewNode, choices: Choices) 
     if node:
         return _checked(cluster, paths, Enrolment(node, file.text, lost=node), choices)
 
+    if choices.site in ("", file.effective_main_site):
+        _require_both_voters(cluster, new)
     notes = []
     if len(file.nodes) == 1 and choices.site in ("", file.effective_main_site):
         growth = first_peer.Growth(file, load(paths).settings, new)
@@ -271,6 +275,20 @@ def _require_public_targets(cluster: Cluster, file: ClusterFile, new: NewNode) -
     public = [each.address for each in file.addresses]
     if reason := why_not_grow(change.read(cluster).document, public):
         raise ClientError(f"cannot add {new.address}, nothing was changed: {reason}")
+
+
+def _require_both_voters(cluster: Cluster, new: NewNode) -> None:
+    """An arbiter lets only one node serve, and has no say in giving a vote to a third."""
+    found = quorum_of(profiles_of(cluster.connection), cluster.connection.pnn)
+    if found is None or not found.agreement.arbiter:
+        return
+    nodes = cluster.nodes()
+    listed = {each.pnn for each in nodes if not each.flags & NodeFlag.DELETED}
+    if absent := (found.agreement.rule.voters & listed).difference(connected(nodes)):
+        raise ClientError(
+            f"cannot add {new.address}, nothing was changed: both nodes have to agree to a third; "
+            f"first start node {min(absent)}, or run 'ctdbctl node remove {min(absent)}'"
+        )
 
 
 def _require_open_port(file: ClusterFile, new: NewNode, port: int) -> None:

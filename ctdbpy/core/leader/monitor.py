@@ -17,7 +17,7 @@ from ctdbpy.core.leader import recovery_triggers
 from ctdbpy.core.leader.missing_nodes import waits_for_missing
 from ctdbpy.core.leader.reachability import Reachability, reconnect_wait_s
 from ctdbpy.core.leader.recovery_triggers import ClusterView, NodeView
-from ctdbpy.core.leader.stopped_voters import StoppedVoters
+from ctdbpy.core.leader.serving_alone import ServingAlone
 from ctdbpy.core.membership.flap_damping import FlapDamping
 from ctdbpy.core.messaging.requests import ControlReply
 from ctdbpy.core.messaging.routing import ControlRouter
@@ -59,7 +59,7 @@ class ClusterMonitor:
     _remote: RemoteNodes
     _flap_damping: FlapDamping
     _reachability: Reachability
-    _stopped_voters: StoppedVoters
+    _serving_alone: ServingAlone
     _fencing: Fencing
     _joint_quorum: JointQuorum
 
@@ -141,7 +141,7 @@ class ClusterMonitor:
         self._next_poll_at_s = self._last_inputs = None
         self._remote.reconcile(is_leader=False)
         self._reachability.reset()
-        self._stopped_voters.reset()
+        self._serving_alone.reset()
         self._joint_quorum.reset()
         if self._poll_procedure is not None:
             self._poll_procedure.cancel()
@@ -231,7 +231,7 @@ class ClusterMonitor:
     async def _execute(self, decision: recovery_triggers.Decision, nodes: tuple[NodeView, ...]) -> float:
         """Execute the decision. Returns the seconds until the next poll."""
         is_settled = isinstance(decision, recovery_triggers.Idle | recovery_triggers.Recover)
-        if is_settled and await self._stopped_voters.update_bans():
+        if is_settled and await self._serving_alone.update_bans():
             return 0.0
         match decision:
             case recovery_triggers.Idle():

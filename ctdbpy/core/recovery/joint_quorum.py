@@ -153,7 +153,17 @@ class JointQuorum:
         return QuorumConfig(current.version + 1, current.rule, wanted)
 
     def _wanted_rule(self) -> QuorumRule:
-        return rule_for_the_rest(self._state) or self._state.configured_rule
+        return rule_for_the_rest(self._state) or self._rule_of_survivor() or self._state.configured_rule
+
+    def _rule_of_survivor(self) -> QuorumRule | None:
+        """This node alone, if the files replace the other one of two nodes with an arbiter.
+
+        The arbiter's vote counts for no other change, so the new node gets its vote in a second one.
+        """
+        state = self._state
+        current, configured = state.quorum_config.rule, state.configured_rule
+        is_replaced = current.voters & configured.voters == {state.pnn} and len(configured.members) > 1
+        return QuorumRule(Quorum.MAJORITY, (state.pnn,)) if current.arbiter and is_replaced else None
 
     def _why_blocked(self, current: QuorumConfig, members: Collection[int]) -> str:
         """What prevents the next step, "" if nothing does."""
@@ -179,7 +189,7 @@ class JointQuorum:
                 "start it, or delete it if it is gone for good"
             )
         if current.arbiter and len(incoming.members) > 1 and not current.rule.is_met_by(connected):
-            return "this node has its majority only with the arbiter; delete the lost node before you add one"
+            return "this node has its majority only with the arbiter; start the other one"
         if not incoming.is_met_by(connected):
             return f"{incoming} has to be connected; start more of them"
         if not incoming.is_met_by(members):

@@ -122,6 +122,8 @@ OPEN_FAULTS: Final = (("drain", 10),)
 RARE_FAULTS: Final = (("upgrade", 4), ("intrude", 4), ("leave", 4), ("clock_jump", 4), ("cut_in_commit", 4))
 #: The same, if the number of nodes changes.
 RARE_RESIZING_FAULTS: Final = (("resize_by_force", 8),)
+#: Only in runs with an arbiter, if the number of nodes changes.
+ARBITER_RESIZING_FAULTS: Final = (("resize_arbiter", 15), ("resize_replacing", 8))
 #: Faults in a recovery happen within this time after its start. A recovery takes a few tens of milliseconds.
 WITHIN_RECOVERY_S: Final = 0.05
 #: Longer than two runs of vacuuming, and than the return of a remote node.
@@ -160,7 +162,7 @@ class FaultInjector:
         if self.administrator is not None:
             known += RESIZING_FAULTS + (RARE_RESIZING_FAULTS if only else ())
         if cluster.arbiter is not None:
-            known += ARBITER_FAULTS + (("resize_arbiter", 15),) * (self.administrator is not None)
+            known += ARBITER_FAULTS + ARBITER_RESIZING_FAULTS * (self.administrator is not None)
         if cluster.has_odd_locks:
             known += ODD_LOCK_FAULTS
         if cluster.network.remote:

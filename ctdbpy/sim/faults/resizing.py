@@ -93,6 +93,11 @@ class Administrator:
         """Remove a node that is off. That may leave only one."""
         self._remove_with(self.shrinking.remove_absent, self.shrinking.may_lose)
 
+    def resize_replacing(self) -> None:
+        """A node loses its power. One edit of the file deletes it, and adds another."""
+        self._remove_with(lambda node: self.shrinking.replace_absent(node, self.add), self.shrinking.may_lose)
+        self._interrupts_next_change = not self._is_calm and self._world.random.random() < 0.5
+
     def resize_retiring(self) -> None:
         """Remove a node that runs. The others may have a majority only with it."""
         self._remove_with(self.shrinking.retire, self.shrinking.may_remove)
@@ -176,13 +181,18 @@ class Administrator:
         has_arbiter = config.rule.arbiter == (self._arbiter if len(members) == 2 else "")
         return config.next_rule is None and config.rule.members == members and has_arbiter
 
-    def _grow(self) -> None:
+    def add(self) -> SimNode:
+        """Put a new node into the file. It starts soon, but no other node has that file yet."""
         number = len(self._file)
         self._world.log(f"node {number} is added")
         self._file.append(f"10.0.0.{number + 1}")
         node = self._cluster.new_node(list(self._file))
         node.arbiter = self._arbiter
         self._world.later(self._world.random.uniform(0.0, 2.0), node.boot_if_down)
+        return node
+
+    def _grow(self) -> None:
+        self.add()
         self._distribute_file()
 
     def _shrink(self) -> None:

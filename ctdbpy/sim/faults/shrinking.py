@@ -75,6 +75,17 @@ class Shrinking:
         node.cut_power()
         self._when(lambda: self._serves_without(node), lambda: self._delete(node))
 
+    def replace_absent(self, node: SimNode, add: Callable[[], object]) -> None:
+        """`ctdbctl node replace --address` of a node that has lost its power. add: makes the successor."""
+
+        def replace() -> None:
+            add()
+            self._delete(node)
+
+        self._world.log(f"node {node.pnn} is lost for good")
+        node.cut_power()
+        self._when(lambda: self._serves_without(node), replace)
+
     def retire(self, node: SimNode) -> None:
         """`ctdbctl node remove` of a node that runs."""
         self._world.log(f"node {node.pnn} retires")

@@ -291,7 +291,7 @@ class Election:
         # A node with a live leader sends no claim. So a node cannot depose a leader that a majority follows.
         # Nodes without a profile may run ctdbd, which keeps a losing claim to itself.
         voters = self._claims.keys() | (state.linked - state.profiles.keys())
-        if not self._linked_voters():
+        if state.quorum_config.rule.voters.isdisjoint(self._linked_voters()):
             voters = set(state.arbiter.with_vote(voters))
         if winner not in (NOBODY, state.pnn):
             self._enter(Role.AWAITING_WINNER, UNCONFIRMED_LEADER_S, winner)

@@ -1,14 +1,15 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""While the majority needs stopped nodes, the leader serves alone.
+"""While the majority needs stopped nodes or the arbiter, the leader serves alone.
 
-A stopped node takes no map, so it confirms only its leader (`membership.lease`). A follower then gets too few
-leases, and every recovery would fail at it. That takes four nodes or more: any two of three are a majority.
+A stopped node takes no map, so it confirms only its leader (`membership.lease`). The arbiter lends its vote
+to one node. A follower then gets too few leases, and every recovery would fail at it.
 
 Source: docs/internals/membership.md.
 """
 
 from __future__ import annotations
 
+from collections.abc import Set
 from typing import Final
 
 from ctdbpy.conditions import codes
@@ -25,7 +26,7 @@ from ctdbpy.wire.constants import NodeFlag
 _CONFIRM_S: Final = 1.0
 
 
-class StoppedVoters:
+class ServingAlone:
     """Bans the followers for as long as they cannot get their leases."""
 
     def __init__(self, state: State, runner: Runner, bans: Bans) -> None:
@@ -46,11 +47,17 @@ class StoppedVoters:
         # A ban does not outlast the node's daemon, and an administrator may have ended it.
         banned = {node.pnn for node in state.main_others() if node.flags & NodeFlag.BANNED}
         self._renew_at_s = {pnn: each for pnn, each in self._renew_at_s.items() if pnn in banned}
+        voters = state.quorum_config.rule.voters
         if stopped := self._needed_stopped_nodes():
-            await self._ban_followers(codes.MAJORITY_NEEDS_DRAINED(peers=stopped))
+            # A new node has to take part in a recovery in order to get its vote.
+            await self._ban_followers(
+                voters.intersection(before), codes.MAJORITY_NEEDS_DRAINED(peers=stopped)
+            )
+        elif state.quorum_config.arbiter and (absent := voters.difference(state.connected())):
+            await self._ban_followers(set(before), codes.MAJORITY_NEEDS_ARBITER(peers=sorted(absent)))
         elif self._renew_at_s:
             pnns, self._renew_at_s = sorted(self._renew_at_s), {}
-            await self._set_bans(pnns, 0, codes.NOTE(text="the majority needs no drained node any more"))
+            await self._set_bans(pnns, 0, codes.NOTE(text="the active nodes are a majority again"))
         return state.main_active() != before
 
     def _needed_stopped_nodes(self) -> list[int]:
@@ -66,15 +73,13 @@ class StoppedVoters:
             return []
         return sorted(stopped - state.leaving)
 
-    async def _ban_followers(self, reason: Condition) -> None:
+    async def _ban_followers(self, active: Set[int], reason: Condition) -> None:
         state = self._state
         period_s = state.tunables.recovery_ban_period
         if not (state.tunables.enable_bans and period_s):
             return
-        # A new node has to take part in a recovery in order to get its vote.
-        followers = state.quorum_config.rule.voters.intersection(state.main_active()) - {state.pnn}
         expiring = {pnn for pnn, at_s in self._renew_at_s.items() if state.now_s >= at_s}
-        pnns = sorted(followers | expiring)
+        pnns = sorted((active - {state.pnn}) | expiring)
         self._renew_at_s |= dict.fromkeys(pnns, state.now_s + period_s / 2)
         await self._set_bans(pnns, period_s, reason)
 
