@@ -35,8 +35,7 @@ STARTUP_RETRY_S: Final = 5.0
 FIRST_INTERVAL_S: Final = 2.0
 #: Time to the next `monitor` after a change of health, to notice early if the change was only temporary.
 CHANGED_INTERVAL_S: Final = 5.0
-#: Retry delay after an event was cancelled. The event that preempted it ends soon, and the health
-#: is not known yet.
+#: Retry delay after an event was cancelled, or has asked to be repeated. The health is not known yet.
 CANCELLED_RETRY_S: Final = 0.5
 #: The shortest timeout that a script's check can have. A quicker failure is not caused by a pause.
 SLOW_FAILURE_S: Final = 1.0
@@ -275,12 +274,13 @@ class HealthMonitor:
             self._due_s = state.now_s + CANCELLED_RETRY_S
             return
         if not result.is_good:
-            self._due_s = state.now_s + STARTUP_RETRY_S
             failure = result.failure
             if failure.level is Level.OK:
                 # A script has only asked for the event to be repeated.
+                self._due_s = state.now_s + CANCELLED_RETRY_S
                 state.log(LogLevel.NOTICE, failure.text)
             else:
+                self._due_s = state.now_s + STARTUP_RETRY_S
                 failure = codes.STARTUP_FAILED(seconds=STARTUP_RETRY_S, because=failure)
                 state.log(LogLevel.ERROR, failure.text)
             self._update_reason(self._fault or failure)

@@ -113,6 +113,15 @@ def test_startup_runs_until_it_succeeds() -> None:
     assert (state.runstate, state.own.flags) == (RunState.RUNNING, NodeFlag(0))
 
 
+def test_a_new_node_starts_the_scripts_that_it_has_enabled_without_a_delay() -> None:
+    harness, enabled = Harness(start=False), codes.SERVICES_ENABLED(scripts="50.samba")
+    harness.verdicts["startup"] = (errno.ENOEXEC, enabled.text, False, False, (enabled,))
+    harness.begin()
+    del harness.verdicts["startup"]
+    harness.advance(1)
+    assert harness.node.state.runstate is RunState.RUNNING
+
+
 def test_monitor_intervals_grow_while_nothing_changes() -> None:
     harness = Harness()
     assert monitors(harness, 90) == [5, 10, 15, 15, 15, 15, 15]
