@@ -7,6 +7,7 @@ The calling thread has to be in the client's network.
 from __future__ import annotations
 
 import re
+import socket
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
 
@@ -19,7 +20,7 @@ from tests.cluster.lives.model import Failure, Right
 
 #: No step changes this user and this share. In each share, the user owns the file `FILE`.
 OWNER, HOME, FILE = "owner", "home", "file"
-_TIMEOUT_S = 5
+_TIMEOUT_S, _CONNECT_TIMEOUT_S = 5, 0.5
 _ARP_INTERVAL_S = 0.25
 _ACCESS_DENIED, _BAD_NETWORK_NAME = 0xC0000022, 0xC00000CC
 #: LOGON_FAILURE and ACCOUNT_DISABLED.
@@ -37,6 +38,11 @@ class Checkers:
 
     def write(self, address, share=HOME):
         """Have smbclient write the share's file, and read it again."""
+        try:
+            # smbclient would not notice for 5 s that the address has moved.
+            socket.create_connection((address, smb.PORT), _CONNECT_TIMEOUT_S).close()
+        except OSError as error:
+            return [f"cannot connect to {address}: {error}"]
         login = f"{self._life.account(OWNER)}%{PASSWORD}"
         orders = f"put /etc/hostname {FILE}; get {FILE} -"
         argv = ["timeout", str(2 * _TIMEOUT_S), "smbclient", "-s", "/dev/null", f"//{address}/{share}"]
@@ -94,15 +100,19 @@ class Checkers:
                     problems.append(f"{name} has {got.name} on {share} at {address}, not {listed.name}")
         return problems
 
-    def node_lists(self):
-        """Upstream's tool lists the nodes of the model, on each node."""
-        cluster, problems = self._life.cluster, []
-        expected = sorted(map(self._life.hosts.private, cluster.nodes))
-        for host in cluster.up:
-            listed = sorted(re.findall(r"^pnn:\d+ (\S+)", self._ask(host, "ctdb", "status"), re.MULTILINE))
-            if listed != expected:
-                problems.append(f"{host} has the nodes {listed}, not {expected}")
-        return problems
+    def node_list(self, host):
+        """Upstream's tool lists the nodes of the model."""
+        expected = sorted(map(self._life.hosts.private, self._life.cluster.nodes))
+        listed = sorted(re.findall(r"^pnn:\d+ (\S+)", self._ask(host, "ctdb", "status"), re.MULTILINE))
+        return [] if listed == expected else [f"{host} has the nodes {listed}, not {expected}"]
+
+    def nodes(self):
+        """Each node that runs has the ids, the nodes and the rights of the model."""
+        hosts = self._life.cluster.up
+        with ThreadPoolExecutor() as pool:
+            jobs = [pool.submit(self.ids), *(pool.submit(self.node_list, host) for host in hosts)]
+            jobs += [pool.submit(self.rights, self._lab.address(host)) for host in hosts]
+        return [problem for job in jobs for problem in job.result()]
 
     def ids(self):
         """Each node knows each account, by ids that no other account has ever had."""

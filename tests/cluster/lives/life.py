@@ -27,7 +27,7 @@ SETUPS = ("majority", "arbiter", "lock", "sites", "domain")
 _PATIENCE_S, _STACK_PATIENCE_S = 90, 240
 #: The administrator looks at the status when a node has been wrong for this long.
 _UNAIDED_S = 15
-_PAUSE_S, _STATUS_PAUSE_S = 1, 4
+_PAUSE_S, _STATUS_PAUSE_S = 0.3, 4
 
 
 @dataclass(frozen=True)
@@ -134,7 +134,7 @@ class Life:
         if cluster.must_serve:
             self.wait(checkers.service)
             self.admin.spread_cluster_file()
-            self.wait(self._check_nodes, with_advice=True)
+            self.wait(checkers.nodes, with_advice=True)
             # A node that has only just come up makes addresses move.
             self.wait(checkers.service)
         elif not cluster.has_quorum():
@@ -196,9 +196,3 @@ class Life:
         self.admin.interruption = None
         self.check()
         self.counts["steps"] += 1
-
-    def _check_nodes(self):
-        problems = self.checkers.ids() or self.checkers.node_lists()
-        for host in self.cluster.up:
-            problems = problems or self.checkers.rights(self.hosts.lab.address(host))
-        return problems
