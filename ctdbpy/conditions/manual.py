@@ -3,27 +3,34 @@
 
 from __future__ import annotations
 
+import re
 from string import Formatter
 from typing import Final
 
 from ctdbpy.conditions.codes import SECTIONS
-from ctdbpy.conditions.condition import Code, fill_in
+from ctdbpy.conditions.condition import Code, Level, fill_in
 
 _INTRODUCTION: Final = """\
 <!-- SPDX-License-Identifier: GPL-3.0-or-later -->
 <!-- Generated from ctdbpy/conditions/codes.py. Do not edit. -->
 # Conditions
 
-Each problem that `ctdbctl status`, `why` or `config check` reports has a code. Codes and the names of their
-facts stay the same in later releases; the words may change. So scripts and alerts use the codes
-([monitoring](../how-to/monitoring.md#codes)). `ctdbctl explain CODE` prints an entry of this page.
+Each problem that `ctdbctl status`, `why` or `config check` reports has a code. This page lists the codes with
+their messages. **`ctdbctl explain CODE` prints the meaning, the repair and the facts of each**, also without a
+daemon. Codes and the names of their facts stay the same in later releases, while messages may change. So let
+[scripts and alerts](../how-to/monitoring.md#codes) use the codes.
 
-A condition can have a cause, which is a condition, too. CAUSE stands for its words, and other words in
-capitals stand for facts. The verdict has the level of the outermost condition, and the repair of the
-innermost one that has a repair. For example, `node_unhealthy` is a WARNING whatever its cause, because the
-other nodes serve. A [standing risk](../how-to/monitoring.md#standing-risks) that is only possible has its
-level in `config check`, but leaves the verdict OK.
+A condition is a WARNING unless the list names another level. Messages are in quotation marks. Their words in
+capitals stand for facts, and CAUSE for the message of the condition's cause. Where a message has little more
+than facts, the list has the code's meaning instead.
+
+The verdict has the level of the outermost condition, and the repair of the innermost one that has a repair.
+For example, `node_unhealthy` is a WARNING whatever its cause, because the other nodes serve. A
+[standing risk](../how-to/monitoring.md#standing-risks) that is only possible has its level in `config check`,
+but leaves the verdict OK.
 """
+#: A message with fewer words of its own does not tell a reader what the code is about.
+_LEAST_OWN_WORDS: Final = 4
 
 
 def fact_names(code: Code) -> list[str]:
@@ -41,13 +48,27 @@ def markdown() -> str:
     """Return docs/reference/conditions.md."""
     lines = [_INTRODUCTION]
     for title, codes in SECTIONS.items():
-        lines += [f"## {title}", "", "| code | level | words | meaning | repair |", "|---|---|---|---|---|"]
-        for code in codes:
-            words, repair = (with_placeholders(code, each) for each in (code.words, code.repair))
-            level = code.level.name + (f", {code.risk} risk" if code.risk else "")
-            lines.append(f"| `{code.name}` | {level} | {words} | {code.meaning} | {repair} |")
-        lines.append("")
+        lines += [f"## {title}", "", *map(_entry, codes), ""]
     return "\n".join(lines)
+
+
+def _entry(code: Code) -> str:
+    remarks = []
+    if code.level is not Level.WARNING:
+        remarks.append(code.level.name)
+    if code.risk:
+        remarks.append(f"{code.risk} risk")
+    label = f"`{code.name}`"
+    if remarks:
+        label += f" ({', '.join(remarks)})"
+    return f"- {label}: {_summary(code)}"
+
+
+def _summary(code: Code) -> str:
+    own_words = " ".join(text for text, _, _, _ in Formatter().parse(code.words))
+    if len(re.findall(r"\w+", own_words)) < _LEAST_OWN_WORDS:
+        return code.meaning
+    return f"“{with_placeholders(code, code.words)}”"
 
 
 if __name__ == "__main__":

@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import ast
+import re
 from pathlib import Path
 
 import pytest
@@ -56,6 +57,14 @@ def test_no_code_and_no_fact_of_a_release_is_gone() -> None:
 def test_the_manual_is_generated_from_the_catalogue() -> None:
     page = (PACKAGE.parent / "docs/reference/conditions.md").read_text()
     assert page == manual.markdown(), "run: python -m ctdbpy.conditions.manual >docs/reference/conditions.md"
+
+
+def test_the_manual_lists_each_code_with_its_message_or_else_its_meaning() -> None:
+    entries = dict(re.findall(r"(?m)^- `(\w+)`(.+)$", manual.markdown()))
+    assert entries.keys() == codes.CATALOGUE.keys()
+    assert entries["cluster_paused"] == ": “the cluster is paused until UNTIL”"
+    assert entries["daemon_unreachable"] == f" (ERROR): {codes.DAEMON_UNREACHABLE.meaning}"
+    assert entries["share_locks_unshared"].startswith(" (ERROR, proven risk): ")
 
 
 def test_the_first_cause_with_a_repair_gives_it_and_the_outermost_condition_the_level() -> None:
