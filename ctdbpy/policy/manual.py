@@ -15,7 +15,6 @@ _HEAD: Final = """\
 These tables list what the cluster does by itself, and
 [Automatic actions](../concepts/automatic-actions.md) explains their rules.
 An action starts when its evidence has lasted for the delay.
-The last column names a harmless event that looks similar, and does not start it.
 """
 _SECTIONS: Final = {
     Purpose.AVAILABILITY: (
@@ -26,7 +25,7 @@ _SECTIONS: Final = {
     Purpose.DATA: ("To protect data", "These also happen in a paused cluster, and can end the service."),
     Purpose.REPAIR: ("At no cost to a client that works", "These also happen in a paused cluster."),
 }
-_COLUMNS: Final = ("scope", "step", "evidence", "delay", "ends when", "not when")
+_COLUMNS: Final = ("scope", "step", "evidence", "delay", "ends when")
 
 
 def all_rules() -> dict[str, Rule]:
@@ -40,7 +39,7 @@ def render() -> str:
         lines += [f"## {title}", "", introduction, "", _row(*_COLUMNS), "|---" * len(_COLUMNS) + "|"]
         for each in all_rules().values():
             if each.purpose is purpose:
-                row = _row(each.scope, each.step, each.evidence, _delay(each), each.end, each.look_alike)
+                row = _row(each.scope, each.step, each.evidence, _delay(each), each.end)
                 limits = {name: _format_limit(name, value) for name, value in each.limits.items()}
                 lines.append(row.format_map(limits))
         lines.append("")

@@ -40,7 +40,8 @@ class Rule:
         delay_s: For how long the evidence has to last.
         adds_tolerance: A tolerated pause can cause the same evidence, so PauseTolerance adds to the delay.
         end: What ends the action.
-        look_alike: A harmless event with similar evidence, which must not start the action.
+        look_alike: A harmless event with similar evidence, which must not start the action. It is for the
+            rule's test, and not on the page.
         limits: The numbers that the code takes from this row. The texts name each one, as `{window_s}`.
     """
 

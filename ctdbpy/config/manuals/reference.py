@@ -31,33 +31,37 @@ def settings_markdown() -> str:
         "<!-- Made by `python -m ctdbpy.config.manuals.reference settings.md`: change the tables only. -->",
         "# Settings and tunables",
         "",
-        "A *setting* is read from `/etc/ctdb/ctdb.conf` when the daemon starts, and then from",
-        "`/etc/ctdb/ctdbpy.conf`, which has the same format and overrides it. A *tunable* is a number that",
-        "can be changed while the daemon runs (`ctdbctl tunable set`). It starts with the value in a line",
-        "`NAME=NUMBER` of `/etc/ctdb/ctdb.tunables` or any `/etc/ctdb/tunables.d/*.tunables`. If",
-        "`/etc/ctdbpy/cluster.yaml` exists, it is read instead of these files, with the same names: see",
-        "[configuration](configuration.md).",
+        "The daemon reads a *setting* when it starts. A *tunable* is a number that `ctdbctl tunable set` can",
+        "also change while it runs. Both stand in [cluster.yaml](configuration.md). Without that file, they",
+        "stand in `/etc/ctdb/ctdb.conf`, and as lines `NAME=NUMBER` in `/etc/ctdb/ctdb.tunables` or",
+        "`/etc/ctdb/tunables.d/*.tunables`.",
         "",
         "Settings marked **ours** exist only in this daemon; Debian's `ctdbd` ignores them. *newest* means",
         "that upstream has it only after release 4.17, *shared* that it must be the same on all nodes.",
+        "A boolean is `true`, `yes`, `false` or `no`.",
         "",
         "## Settings",
     ]
     for section, rows in _by_section():
-        lines += ["", f"### [{section}]", "", SECTIONS[section], ""]
+        lines += ["", f"### [{section}]", ""]
         lines += ["| option | values | default | meaning |", "|---|---|---|---|"]
         lines += [
             f"| `{row.option}`{_badges(row)} | "
-            + " | ".join(map(_escape_cell, (row.values, row.default, row.meaning)))
+            + " | ".join(map(_escape_cell, (_values(row), row.default, row.meaning)))
             + " |"
             for row in rows
         ]
     lines += ["", "## Tunables", ""]
-    lines += _tunables_table(tuple(spec for spec in TUNABLES if not spec.obsolete))
+    lines += _tunables_table(tuple(spec for spec in TUNABLES if not spec.obsolete and not spec.is_idle))
     lines += ["", "These exist only in this daemon. `ctdbctl tunable list` shows them, too:", ""]
     lines += _tunables_table(OWN_TUNABLES)
+    idle = ", ".join(f"`{spec.name}`" for spec in TUNABLES if spec.is_idle)
     obsolete = ", ".join(f"`{spec.name}`" for spec in TUNABLES if spec.obsolete)
     lines += [
+        "",
+        "These can be set as in upstream, but have no effect. `man ctdbpy.conf` says why:",
+        "",
+        f"{idle}.",
         "",
         "These are obsolete. They can be read, but not set, and have no effect:",
         "",
@@ -142,6 +146,10 @@ def _badges(row: SettingSpec) -> str:
     return f"{origin} *shared*" if row.must_match else origin
 
 
+def _values(row: SettingSpec) -> str:
+    return "boolean" if row.values == "true, yes, false, no" else row.values
+
+
 def _origin(row: SettingSpec) -> str:
     if row.is_extension:
         return " Exists only in this daemon."
@@ -149,14 +157,15 @@ def _origin(row: SettingSpec) -> str:
 
 
 def _tunables_table(specs: tuple[TunableSpec, ...]) -> list[str]:
-    return [
-        "| name | default | unit | meaning |",
-        "|---|---|---|---|",
-        *(
-            f"| `{spec.name}` | {spec.default} | {_escape_cell(spec.unit)} | {_escape_cell(_meaning(spec))} |"
-            for spec in specs
-        ),
-    ]
+    lines = ["| name | default | meaning |", "|---|---|---|"]
+    for spec in specs:
+        lines.append(f"| `{spec.name}` | {_default(spec)} | {_escape_cell(_meaning(spec))} |")
+    return lines
+
+
+def _default(spec: TunableSpec) -> str:
+    has_unit = spec.unit not in ("", "flag", "algorithm")
+    return f"{spec.default} {spec.unit}" if has_unit else str(spec.default)
 
 
 def _meaning(spec: TunableSpec) -> str:
