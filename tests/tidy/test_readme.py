@@ -74,25 +74,21 @@ def test_the_demo_prints_the_lines_that_the_manual_shows() -> None:
         assert any(text.fullmatch(what) for text in texts), what
 
 
-#: For each row of README's table: how its figures stand on the performance page, before they are rounded.
+#: For each row of README's table: how the figures of ctdbd and of ctdbpy stand on the performance page.
 FIGURES = (
-    r"Samba 4.25.4, CephFS 18.2.7 \| (\S+) s.*?\| (\S+) s",
-    r"Samba 4.25.4, CephFS 18.2.7 \| (\S+) s.*?with a fence device \| \| (\S+) s",
-    r"\| the lock node loses power \| (\S+) s",
+    r"\| `ip move` \| 3 \| (\d+ errors, \d+ locks), \S+ s \| (no error, no lock),",
+    r"the kernel's CephFS client [^|]*\| (\S+ s)[^|]*\| (\S+ s)",
+    r"ceph-fuse, Samba [^|]*\| (\S+ s)[^|]*\| (\S+ s)",
+    r"with a fence device \| ()\| (\S+ s)",
 )
-RATE = r"([\d.]+) to ([\d.]+) times ctdbd's rate"
 
 
 def test_every_figure_of_the_readme_is_that_of_its_measurement() -> None:
     page = " ".join(tree.text(Path("docs/reference/performance.md")).split())
-    rows = re.findall(r"(?m)^\| [^|]+ \| (?:(\d+) s|not measured) \| (\d+) s \|$", tree.text(README))
-    measured = [[round(float(figure)) for figure in re.search(each, page).groups()] for each in FIGURES]
-    assert [[int(figure) for figure in row if figure] for row in rows] == measured
-    # On another machine the gain was smaller, so README may begin lower than the page.
-    least, most = re.search(RATE, " ".join(tree.text(README).split())).groups()
-    measured_least, measured_most = re.search(RATE, page).groups()
-    assert float(least) <= float(measured_least)
-    assert most == measured_most
+    section = tree.text(README).partition("## Beside Samba's ctdbd")[2].partition("\n## ")[0]
+    _header, *rows = re.findall(r"(?m)^\| [^|]+ \| ([^|]+) \| ([^|]+) \|$", section)
+    shown = [tuple(re.sub(" lost$|cannot use one", "", cell) for cell in row) for row in rows]
+    assert shown == [re.search(each, page).groups() for each in FIGURES]
 
 
 def test_every_page_is_in_the_nearest_index() -> None:
