@@ -199,7 +199,7 @@ def test_our_settings_outlast_the_agent_and_a_node_without_a_quorum_fails_its_mo
 @pytest.mark.long
 @pytest.mark.parametrize("flavour", ["debian", "ctdbpy"])
 def test_the_steps_of_pacemaker_with_both_daemons(flavour: str) -> None:
-    """Source: the table in docs/reference/deployers.md."""
+    """Source: docs/reference/deployers.md."""
     with Lab(nodes=3, clients=0) as lab:
         prepare(lab, flavour)
         assert on_all(lab, "start") == [OK] * 3
