@@ -15,10 +15,9 @@ _INTRODUCTION: Final = """\
 <!-- Generated from ctdbpy/conditions/codes.py. Do not edit. -->
 # Conditions
 
-Each problem that `ctdbctl status`, `why` or `config check` reports has a code. This page lists the codes with
-their messages. **`ctdbctl explain CODE` prints the meaning, the repair and the facts of each**, also without a
-daemon. Codes and the names of their facts stay the same in later releases, while messages may change. So let
-[scripts and alerts](../how-to/monitoring.md#codes) use the codes.
+Each problem that `ctdbctl status`, `why` or `config check` reports has one of these codes.
+**`ctdbctl explain CODE` prints its meaning, its repair and its facts**, also without a daemon. Codes and the
+names of their facts stay the same in later releases, while messages may change.
 
 A condition is a WARNING unless the list names another level. Messages are in quotation marks. Their words in
 capitals stand for facts, and CAUSE for the message of the condition's cause. Where a message has little more

@@ -14,7 +14,7 @@ _HEAD: Final = """\
 
 These tables list what the cluster does by itself, and
 [Automatic actions](../concepts/automatic-actions.md) explains their rules.
-An action starts when its evidence has lasted for the delay.
+An action starts with its evidence. If it has a delay, the evidence has to last that long.
 """
 _SECTIONS: Final = {
     Purpose.AVAILABILITY: (
@@ -25,7 +25,7 @@ _SECTIONS: Final = {
     Purpose.DATA: ("To protect data", "These also happen in a paused cluster, and can end the service."),
     Purpose.REPAIR: ("At no cost to a client that works", "These also happen in a paused cluster."),
 }
-_COLUMNS: Final = ("scope", "step", "evidence", "delay", "ends when")
+_COLUMNS: Final = ("scope", "step", "evidence", "ends when")
 
 
 def all_rules() -> dict[str, Rule]:
@@ -39,20 +39,22 @@ def render() -> str:
         lines += [f"## {title}", "", introduction, "", _row(*_COLUMNS), "|---" * len(_COLUMNS) + "|"]
         for each in all_rules().values():
             if each.purpose is purpose:
-                row = _row(each.scope, each.step, each.evidence, _delay(each), each.end)
+                row = _row(each.scope, each.step, _evidence(each), each.end)
                 limits = {name: _format_limit(name, value) for name, value in each.limits.items()}
                 lines.append(row.format_map(limits))
         lines.append("")
     return "\n".join(lines)
 
 
-def _delay(rule: Rule) -> str:
+def _evidence(rule: Rule) -> str:
     terms = []
     if rule.delay_s:
         terms.append(f"{rule.delay_s:g} s")
     if rule.adds_tolerance:
         terms.append("`PauseTolerance`")
-    return " plus ".join(terms) or "none"
+    if not terms:
+        return rule.evidence
+    return f"{rule.evidence}. **Delay:** {' plus '.join(terms)}"
 
 
 def _format_limit(name: str, value: int) -> str:
