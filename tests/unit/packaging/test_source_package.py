@@ -14,7 +14,7 @@ from tests.tidy import tree
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(3600), pytest.mark.programs("dh", "lintian")]
 
-#: The project has no mail address. docs/reference/platforms.md says so.
+#: The project has no mail address. docs/internals/packaging.md says so.
 EXPLAINED_ERRORS = {"bogus-mail-host", "bogus-mail-host-in-debian-changelog"}
 #: Without the programs of .venv.
 ENVIRONMENT = {**os.environ, "PATH": "/usr/sbin:/usr/bin:/sbin:/bin"}
