@@ -8,12 +8,12 @@ from __future__ import annotations
 
 import os
 import threading
-import time
 from pathlib import Path
 from typing import Final
 
 from ctdbpy.errors import ProtocolError, StoreError
 from ctdbpy.store.tdb import NOLOCK, OpenError, Tdb
+from ctdbpy.waiting import attempts
 from ctdbpy.wire.maintenance import Maintenance, record_key
 from ctdbpy.wire.records import RecordHeader
 
@@ -42,12 +42,12 @@ def read_maintenance(path: Path, address: str) -> Maintenance | None:
 
 
 def _fetch(path: Path, key: bytes) -> bytes:
-    deadline_s = time.monotonic() + _COMMIT_S
-    while True:
+    for _ in attempts(_RETRY_S, _COMMIT_S):
         try:
             with _open_lock, Tdb.open(path, flags=NOLOCK, open_flags=os.O_RDONLY) as tdb:
                 return tdb.fetch(key) or b""
         except OpenError as error:
-            if error.errno or time.monotonic() >= deadline_s:
-                raise
-        time.sleep(_RETRY_S)
+            failure = error
+            if error.errno:
+                break
+    raise failure

@@ -8,6 +8,7 @@ import time
 
 from ctdbpy.store.maintenance import read_maintenance
 from ctdbpy.store.tdb import Tdb
+from ctdbpy.waiting import sleep_until
 from ctdbpy.wire.maintenance import Maintenance, record_key
 from ctdbpy.wire.records import RecordHeader
 
@@ -20,7 +21,7 @@ def commit_slowly(path, is_prepared):
         tdb.store(record_key("10.0.0.1"), bytes(RecordHeader.SIZE) + RECORD.pack())
         tdb.transaction_prepare()
         is_prepared.set()
-        time.sleep(0.2)
+        sleep_until(time.monotonic() + 0.2)
         tdb.transaction_commit()
 
 
