@@ -8,7 +8,6 @@ be repeated here.
 from __future__ import annotations
 
 import fcntl
-import json
 import tempfile
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -18,7 +17,7 @@ from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 from typing import Any, Concatenate, Final, ParamSpec, TypeVar
 
-from ctdbpy.admin.bootstrap import host_needs, host_steps
+from ctdbpy.admin.bootstrap import host_needs, host_sessions, host_steps
 from ctdbpy.admin.bootstrap.host_needs import HostNeeds
 from ctdbpy.admin.bootstrap.plan import SOURCE, HostReport, InitAnswers, NewNode, cluster_file, strip_location
 from ctdbpy.admin.configuration import arbiter
@@ -40,15 +39,11 @@ from ctdbpy.errors import ClientError, ConfigError
 from ctdbpy.nas.document import Document
 from ctdbpy.nas.entries import SAMBA
 from ctdbpy.runtime.node import Node
-from ctdbpy.system.ssh import Host
 from ctdbpy.wire.cluster_keys import ClusterKey, keys_text
 from ctdbpy.wire.link_security import LinkSecurity
 
 _P = ParamSpec("_P")
 _NodeT = TypeVar("_NodeT", NewNode, ClusterNode)
-
-#: Longer than the time that a host gives its daemon to start.
-_STEP_TIMEOUT_S: Final = 200.0
 
 UNCHANGED_PREFIX: Final = "cannot make the cluster, nothing was changed: "
 #: All nodes of a new cluster have its key.
@@ -284,8 +279,7 @@ def _send_all(
 ) -> list[Any]:
     def send(node: NewNode | ClusterNode, request: dict[str, Any]) -> Any:
         try:
-            data = json.dumps(request).encode()
-            return Host.at(node.address).query(["cluster", "new-host"], data, timeout_s=_STEP_TIMEOUT_S)
+            return host_sessions.ask(node.address, request)
         except ClientError as error:
             return {"problems": [str(error)]}
 

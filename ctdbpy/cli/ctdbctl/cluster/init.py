@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-import json
 import os
 import shlex
 import sys
@@ -11,7 +10,7 @@ from typing import Any, Final
 
 import click
 
-from ctdbpy.admin.bootstrap import second_addresses
+from ctdbpy.admin.bootstrap import host_sessions, second_addresses
 from ctdbpy.admin.bootstrap import setup as bootstrap
 from ctdbpy.admin.bootstrap.host_facts import collect_report
 from ctdbpy.admin.bootstrap.host_steps import handle_request
@@ -126,6 +125,7 @@ def init(session: Session, /, dry_run: bool, share: str | None, **presets: Any) 
     own = collect_report(paths)
     if own.taken:
         raise ClientError(f"{bootstrap.UNCHANGED_PREFIX}this host cannot be in a new cluster: {own.taken}")
+    click.get_current_context().with_resource(host_sessions.reused())
     options = InitOptions(**presets)
     questions = Questions(session, own, options)
     setup = bootstrap.load_unfinished_setup(paths) if own.is_unfinished and options == InitOptions() else None
@@ -163,11 +163,11 @@ def init(session: Session, /, dry_run: bool, share: str | None, **presets: Any) 
     return _wait_and_report(session, setup, first_share)
 
 
-@cluster.command("new-host", hidden=True)
-def new_host() -> None:
-    """Do one step of `cluster init`, `node add`, `node replace` or a restore on this host."""
-    request = json.loads(sys.stdin.buffer.read())
-    click.echo(json.dumps(handle_request(request)))
+@cluster.command("host-steps", hidden=True)
+def host_steps() -> None:
+    """Do the steps of `cluster init`, `node add`, `node replace` or a restore on this host."""
+    for line in sys.stdin.buffer:
+        click.echo(host_sessions.answer(line, handle_request))
 
 
 def _parse_share(session: Session, text: str) -> tuple[str, str]:

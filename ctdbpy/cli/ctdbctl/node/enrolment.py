@@ -161,8 +161,9 @@ def remove(
 def _enrol(
     session: Session, paths: Paths, prepare: Callable[[Cluster], Enrolment], question: str, *, dry_run: bool
 ) -> None:
-    from ctdbpy.admin.bootstrap import enrolment, host_steps
+    from ctdbpy.admin.bootstrap import enrolment, host_sessions, host_steps
 
+    click.get_current_context().with_resource(host_sessions.reused())
     with session.cluster() as cluster:
         checked = prepare(cluster)
     node, files = checked.node, [each["path"] for each in checked.files]
