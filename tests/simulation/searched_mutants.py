@@ -46,6 +46,7 @@ FINDS = {
     "a deleted node has to agree": "3-shrinking rest first=remove_absent",
     "the lock waits for absent nodes": "3-shrinking rest first=scale_down",
     "a leaving node forgets the new quorum": "3-shrinking rest first=scale_down ends=return_apart",
+    "the arbiter's survivor changes to its new peer in one step": "2-arbiter-shrinking rest first=replace",
     "a retiring node keeps its vote": "2-shrinking rest first=retire",
     "a forced quorum counts deleted nodes": "3-shrinking rest first=force",
     "a removed node ignores the notice": "3-shrinking rest first=force ends=return",

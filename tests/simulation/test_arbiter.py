@@ -158,8 +158,7 @@ def has_failed_recovery(cluster):
 def test_one_edit_replaces_a_lost_node(lost):
     cluster = booted(resizing=True, everyday=True)
     cluster.world.run(2)
-    administrator = cluster.faults.administrator
-    administrator.shrinking.replace_absent(cluster.nodes[lost], administrator.add)
+    cluster.faults.administrator.shrinking.replace_absent(cluster.nodes[lost])
     assert cluster.world.run_until(lambda: serving(cluster) == [1 - lost, 2], 15, 0.05)
     cluster.world.run(3)
     assert not has_failed_recovery(cluster)

@@ -54,7 +54,7 @@ class Administrator:
         self._is_over = False
         #: Until then a node that is being removed may still run, so no file without it is spread.
         self._removal_ends_s = 0.0
-        self.shrinking = Shrinking(cluster, self._file)
+        self.shrinking = Shrinking(cluster, self._file, self.add)
         self._is_calm = bool(cluster.only_faults) and CALM_FAULTS.issuperset(cluster.only_faults)
 
     def resize(self) -> None:
@@ -95,7 +95,7 @@ class Administrator:
 
     def resize_replacing(self) -> None:
         """A node loses its power. One edit of the file deletes it, and adds another."""
-        self._remove_with(lambda node: self.shrinking.replace_absent(node, self.add), self.shrinking.may_lose)
+        self._remove_with(self.shrinking.replace_absent, self.shrinking.may_lose)
         self._interrupts_next_change = not self._is_calm and self._world.random.random() < 0.5
 
     def resize_retiring(self) -> None:

@@ -27,10 +27,11 @@ REBOOT_S: Final = 0.5
 class Shrinking:
     """file: the administrator's list of nodes, which this object changes in place."""
 
-    def __init__(self, cluster: Testbed, file: list[str]) -> None:
+    def __init__(self, cluster: Testbed, file: list[str], add_node: Callable[[], object]) -> None:
         self._cluster = cluster
         self._world = cluster.world
         self._file = file
+        self._add_node = add_node
         #: An action waits for its next step.
         self.is_busy = False
         #: Counter: increased to end the actions in progress.
@@ -75,11 +76,11 @@ class Shrinking:
         node.cut_power()
         self._when(lambda: self._serves_without(node), lambda: self._delete(node))
 
-    def replace_absent(self, node: SimNode, add: Callable[[], object]) -> None:
-        """`ctdbctl node replace --address` of a node that has lost its power. add: makes the successor."""
+    def replace_absent(self, node: SimNode) -> None:
+        """`ctdbctl node replace --address` of a node that has lost its power."""
 
         def replace() -> None:
-            add()
+            self._add_node()
             self._delete(node)
 
         self._world.log(f"node {node.pnn} is lost for good")

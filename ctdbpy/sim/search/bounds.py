@@ -118,6 +118,7 @@ FULL: Final = _table(
     "3-paths rest first=paths",
     "3-paths rest first=first_switch ends=cut_second_one_way,power,restart",
     "2-shrinking rest first=retire changes=power,restart,cut ends=return_apart",
+    "2-arbiter-shrinking rest first=replace changes=power,restart,arbiter_restart ends=return_apart",
     "3-shrinking rest first=shrinking ends=shrinking ends=return,return_apart",
     "3-shrinking rest first=remove_absent,scale_down changes=power,restart,isolate ends=return_apart",
 )

@@ -109,9 +109,9 @@ class _StepObserver:
         _spy_on(path.network, "_send", lambda _, link, _data: self._sent.add((link.source, link.target)))
 
     def step(self) -> None:
-        nodes = self._path.nodes
+        nodes = list(self._path.nodes)  # A step may add one.
         for node in nodes:
-            if self._lives.get(node.pnn) != node.incarnation:
+            if node.is_up and self._lives.get(node.pnn) != node.incarnation:
                 self._lives[node.pnn] = node.incarnation
                 self._listen(node)
         self.acted.clear()

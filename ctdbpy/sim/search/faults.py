@@ -229,6 +229,7 @@ GROUPS: Final = {
     "arbiter": _ARBITER_FAULTS,
     "paths": _PATH_FAULTS,
     "shrinking": _SHRINKING_FAULTS,
+    "replace": {"replace": _shrinking_fault(FaultTarget.NODE, Shrinking.replace_absent, Shrinking.may_lose)},
     "repair": {"repair": Fault(FaultTarget.CLUSTER, lambda cluster: cluster.faults.heal())},
 }
 FAULTS: Final = {name: fault for group in GROUPS.values() for name, fault in group.items()}

@@ -63,6 +63,7 @@ SETUPS: Final = {
     "2-paths": Topology(2, Quorum.LOCK, has_second_path=True),
     "3-paths": Topology(3, Quorum.MAJORITY, has_lock=False, has_second_path=True),
     "2-shrinking": Topology(2, Quorum.MAJORITY, has_lock=False, shrinks=True),
+    "2-arbiter-shrinking": Topology(2, Quorum.MAJORITY, has_arbiter=True, shrinks=True),
     "3-shrinking": Topology(3, Quorum.MAJORITY, shrinks=True),
 }
 #: cold: all nodes boot at once, for the first time. rest: they serve, and have committed two transactions.
