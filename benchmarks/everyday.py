@@ -17,7 +17,6 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, suppress
 from dataclasses import replace
 
-from benchmarks.releases import EARLIER, flavour_of, install_earlier
 from benchmarks.report import LIMIT, Bound, Table, Target
 from benchmarks.small_files import SMALL_FILE_BYTES, SMALL_FILES, SMBCLIENTS, copy_small_files
 from ctdbpy.errors import LabError
@@ -50,14 +49,6 @@ class PlainSmbd(Stack):
         samba.add_user(USER, PASSWORD)
         samba.start(host)
         self.addresses = [self.lab.address(host)]
-
-
-class EarlierStack(Stack):
-    """The daemons are those of the earlier release, which they load from the shared directory."""
-
-    def start(self) -> None:
-        install_earlier(self.cluster)
-        super().start()
 
 
 class Server:
@@ -206,7 +197,6 @@ ROWS: dict[str, tuple[str, Callable[[Server], int], float]] = {
     "logins": ("logins", Server.logins, 0.9),
 }
 ROUND_TRIPS = "round-trips"
-AS_FAST_AS_EARLIER = Target("ctdbpy", "per s", 1.0, reference=EARLIER)
 
 
 def _measure(server: Server, work: Callable[[Server], int]) -> dict[str, float]:
@@ -235,12 +225,12 @@ def tables(
     tuned = {SEARCH_ASKS: "no", CLUSTERED_OPEN_IDS: "no" if local_ids else "yes"}
     stacks: dict[str, Stack] = {}
     for name in flavours:
-        kind = EarlierStack if name == EARLIER else Stack
         options = dict(tuned) if is_tuned else {}
         if name == "ctdbpy":
             options |= SYNCED_WRITES
-        stacks[name] = kind(spec, flavour_of(name), smb_options=options, disk="directory", can_stall=False)
-    stacks[LIMIT] = PlainSmbd(replace(spec, nodes=1), "debian", disk="directory", can_stall=False)
+        stacks[name] = Stack(spec, name, smb_options=options, disk="directory", can_stall=False)
+    # It starts no daemon, so any image that is there already will do.
+    stacks[LIMIT] = PlainSmbd(replace(spec, nodes=1), flavours[0], disk="directory", can_stall=False)
     with ExitStack() as running:
         servers = {name: Server(running.enter_context(each), spec.nodes) for name, each in stacks.items()}
         for stack in (stacks[name] for name in flavours):
@@ -249,8 +239,9 @@ def tables(
                 stack.cluster.tool(host, "setvar", "MonitorInterval", "86400")
             if delay_ms:
                 stack.lab.delay(stack.lab.nodes[0], delay_ms)
-        for title, work, wanted in (each for row, each in ROWS.items() if row in rows):
-            table = Table(title, [Target("ctdbpy", "per s", wanted, reference=LIMIT), AS_FAST_AS_EARLIER])
+        for row in (each for each in ROWS if each in rows):
+            title, work, wanted = ROWS[row]
+            table = Table(title, [Target("ctdbpy", "per s", wanted, reference=LIMIT)], subject=row)
             for number in range(rounds):
                 names = [*servers] * 2
                 turn = names[number % len(servers) :][: len(servers)]

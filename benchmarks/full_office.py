@@ -19,8 +19,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
 
 from benchmarks.everyday import cpu_us
-from benchmarks.releases import DAEMONS, EARLIER, PACKAGE, flavour_of, install_earlier
-from benchmarks.report import Table, Target, machine
+from benchmarks.report import DAEMONS, Table, Target, machine
 from ctdbpy.lab import Lab, wait_until
 from ctdbpy.lab.clients import smb
 from ctdbpy.lab.services import PASSWORD, USER, Cluster, Samba
@@ -31,29 +30,22 @@ TIMEOUT_S = 240.0
 #: Vacuuming runs every 10 s, and needs two runs for a deleted record.
 VACUUM_S = 20.0
 DRAIN, RESUME, JOIN, LOGIN = "drain, s", "resume, s", "join, s", "login, CPU ms"
-_EARLIER_TOOL = f"PYTHONPATH={PACKAGE} {sys.executable} -P -m ctdbpy.cli"
 COMMANDS = {
     "debian": ("ctdb disable; ctdb stop", "ctdb continue; ctdb enable"),
     "ctdbpy": ("ctdbctl node drain --yes", "ctdbctl node resume"),
-    EARLIER: (f"{_EARLIER_TOOL} node drain --yes", f"{_EARLIER_TOOL} node resume"),
 }
-TARGETS = [
-    *(Target("ctdbpy", each, 1 if each == LOGIN else 0.5, at_least=False) for each in (DRAIN, JOIN, LOGIN)),
-    *(Target("ctdbpy", each, 0.33, at_least=False, reference=EARLIER) for each in (DRAIN, JOIN)),
-]
+TARGETS = [Target("ctdbpy", each, 0.5, at_least=False) for each in (DRAIN, JOIN)]
+LOGIN_TARGET = Target("ctdbpy", LOGIN, 1, at_least=False)
 
 
 class Office:
     """A running cluster, and its clients. Use it in the network of the lab's client."""
 
-    def __init__(self, lab: Lab, daemon: str, cleanup: ExitStack) -> None:
+    def __init__(self, lab: Lab, flavour: str, cleanup: ExitStack) -> None:
         self.lab, self._cleanup, self._names = lab, cleanup, itertools.count()
-        self._daemon, flavour = daemon, flavour_of(daemon)
         self.cluster = Cluster(lab, flavour, tolerates_pauses=True, priority=True, secure=flavour == "ctdbpy")
         samba = Samba(lab)
         self.cluster.configure()
-        if daemon == EARLIER:
-            install_earlier(self.cluster)
         samba.configure()
         self.cluster.up()
         samba.add_user(USER, PASSWORD)
@@ -78,7 +70,7 @@ class Office:
         def tool(command: str) -> Callable[[], object]:
             return lambda: self.lab.shell(LEAVING, command, timeout_s=TIMEOUT_S)
 
-        drain, resume = map(tool, COMMANDS[self._daemon])
+        drain, resume = map(tool, COMMANDS[self.cluster.flavour])
         found = {DRAIN: self._longest_wait_s(drain, 2), RESUME: self._longest_wait_s(resume, 3)}
         self._longest_wait_s(lambda: self.cluster.stop(LEAVING), 2)
         return found | {JOIN: self._longest_wait_s(lambda: self.cluster.start(LEAVING), 3)}
@@ -138,13 +130,15 @@ class Office:
         return name
 
 
-def _rounds(flavour: str, clients: int, count: int) -> list[dict[str, float]]:
+def _rounds(flavour: str, clients: int, options: argparse.Namespace) -> list[dict[str, float]]:
     with Lab(disk="directory") as lab, lab.network("c0"), ExitStack() as cleanup:
         office, began_s = Office(lab, flavour, cleanup), time.monotonic()
         office.fill(clients)
-        once = {"fill, s": time.monotonic() - began_s, LOGIN: office.login_cpu_ms()}
+        once = {"fill, s": time.monotonic() - began_s}
+        if not options.no_login_cpu:
+            once[LOGIN] = office.login_cpu_ms()
         rounds = []
-        for _ in range(count):
+        for _ in range(options.rounds):
             rounds.append(office.measure() | once)
             figures = "; ".join(f"{name}: {value:.2f}" for name, value in rounds[-1].items())
             print(f"{flavour}, {clients} connections: {figures}", file=sys.stderr, flush=True)
@@ -158,13 +152,16 @@ def main(argv: Sequence[str] | None = None) -> int:
     )
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--only", action="append", choices=DAEMONS, help="may be repeated")
+    parser.add_argument("--no-login-cpu", action="store_true", help="skip the CPU time of a login")
     options = parser.parse_args(argv)
     resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
     print(machine())
     flavours = options.only or DAEMONS
+    targets = TARGETS if options.no_login_cpu else [*TARGETS, LOGIN_TARGET]
     for clients in options.clients:
-        table = Table(f"{clients:,} connections with {clients * FILES:,} leased files", TARGETS)
-        for figures in zip(*(_rounds(each, clients, options.rounds) for each in flavours), strict=True):
+        title = f"{clients:,} connections with {clients * FILES:,} leased files"
+        table = Table(title, targets, subject=f"{clients} connections")
+        for figures in zip(*(_rounds(each, clients, options) for each in flavours), strict=True):
             table.add(dict(zip(flavours, figures, strict=True)))
         print(table.render(), flush=True)
     return 0

@@ -1,13 +1,9 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""`node_side.py FLAVOUR IDLE_SECONDS ROUNDS`: measures one side of `./dev bench node`, and prints JSON.
-
-PYTHONPATH chooses the tree. So this uses only those parts of the lab that the earlier tree has, too.
-"""
+"""One side of `./dev bench node`: its NAS, its idle figures, and the times of its commands."""
 
 from __future__ import annotations
 
 import json
-import os
 import sys
 import time
 from collections.abc import Iterator
@@ -55,7 +51,7 @@ COMMANDS = {
 }
 
 _FAILOVER_EVENTS = f"""
-export CTDBPY_PYTHON={sys.executable} PYTHONPATH={os.environ["PYTHONPATH"]}
+export CTDBPY_PYTHON={sys.executable} PYTHONPATH={Path(__file__).resolve().parents[1]}
 cd /etc/ctdb/events/legacy
 for event in 'releaseip pub0 192.0.2.1 24' 'takeip pub0 192.0.2.1 24' ipreallocated; do
     for script in 00.ctdb 60.nfs 61.nlm-forward 70.iscsi; do ./$script.script $event; done
@@ -157,18 +153,11 @@ def measure_events(lab: Lab) -> dict[str, float]:
     return {"with the agent": with_agent_s, "without": without_agent_s}
 
 
-def main() -> None:
-    flavour, seconds, rounds = sys.argv[1], int(sys.argv[2]), int(sys.argv[3])
+def measure(flavour: str, seconds: int, rounds: int) -> dict[str, Any]:
+    """Start this flavour's NAS, watch it idle for `seconds`, and time the commands. Raises `LabError`."""
     nas = debian_nas() if flavour == "debian" else our_nas(is_for_idling=seconds > 0)
     with nas as lab:
         idle = measure_idle(lab, seconds) if seconds else []
         commands = [measure_commands(lab, flavour, number) for number in range(rounds)]
         events = [measure_events(lab) for _ in range(rounds) if flavour != "debian"]
-    print(json.dumps({"idle": idle, "commands": commands, "events": events}))
-
-
-if __name__ == "__main__":
-    try:
-        main()
-    except LabError as error:
-        sys.exit(f"bench: {error}")
+    return {"idle": idle, "commands": commands, "events": events}

@@ -11,7 +11,6 @@ from contextlib import ExitStack
 from dataclasses import dataclass
 from typing import Any
 
-from benchmarks.releases import EARLIER
 from benchmarks.report import Steal, Table, Target, machine
 from benchmarks.side import NODES, Side, add_side_options
 from ctdbpy.errors import LabError
@@ -391,9 +390,6 @@ def main() -> int:
             if options.secure:
                 side = stack.enter_context(Side("ctdbpy", secure=True, on_disk=options.disk))
                 columns.append(Column("ctdbpy+tls", side, DEFAULT_SPIN_US))
-        if options.earlier:
-            side = stack.enter_context(Side(EARLIER, on_disk=options.disk))
-            columns.append(Column(EARLIER, side, DEFAULT_SPIN_US))
         print(columns[0].side.conditions(), flush=True)
         for name in options.questions or QUESTIONS:
             print(QUESTIONS[name](columns, plan).render(), flush=True)

@@ -11,7 +11,10 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
+from benchmarks.figures import record
+
 REFERENCE = "debian"
+DAEMONS = (REFERENCE, "ctdbpy")
 #: The column that does the same work without a cluster.
 LIMIT = "limit"
 
@@ -52,16 +55,23 @@ class Bound:
 
 
 class Table:
-    """The results of one question, by round, column (a daemon, perhaps with the spin) and metric."""
+    """The results of one question, by round, column (a daemon, perhaps with the spin) and metric.
 
-    def __init__(self, title: str, targets: Sequence[Target | Bound] = ()) -> None:
+    With a `subject`, each round is also recorded for `./dev bench page`.
+    """
+
+    def __init__(self, title: str, targets: Sequence[Target | Bound] = (), *, subject: str = "") -> None:
         self.title = title
+        self._subject = subject
         self._targets = targets
         self._rounds: list[dict[str, dict[str, float]]] = []
 
     def add(self, figures: Mapping[str, Mapping[str, float]]) -> None:
         """Add one round: figures by column and metric."""
         self._rounds.append({column: dict(metrics) for column, metrics in figures.items()})
+        if self._subject:
+            for column, metrics in figures.items():
+                record(self._subject, column, metrics)
 
     def ratio(self, column: str, metric: str, reference: str = REFERENCE) -> float:
         """Return the median of this column's figure divided by the reference's figure of the same round."""
@@ -126,14 +136,16 @@ class Steal:
         return int(fields[8]) / os.sysconf("SC_CLK_TCK"), time.monotonic()
 
 
-def machine() -> str:
-    """Describe this machine in one line."""
-    model = "unknown processor"
+def cpu_model() -> str:
     for line in Path("/proc/cpuinfo").read_text(encoding="utf-8").splitlines():
         if line.startswith("model name"):
-            model = line.partition(":")[2].strip()
-            break
+            return line.partition(":")[2].strip()
+    return "unknown processor"
+
+
+def machine() -> str:
+    """Describe this machine in one line."""
     return (
-        f"{os.cpu_count()} x {model}, Linux {platform.release()}, Python {platform.python_version()}, "
+        f"{os.cpu_count()} x {cpu_model()}, Linux {platform.release()}, Python {platform.python_version()}, "
         f"load {os.getloadavg()[0]:.2f} at the beginning"
     )

@@ -3,7 +3,7 @@
 
 The part `nodes`: how long a cold start takes, what an idle node needs, and how soon after one node has lost
 its power the others have recovered and its public address answers again. The part `records`: the bytes,
-memory and waits of a recovery when a node leaves and joins, beside ctdbd and an earlier release.
+memory and waits of a recovery when a node leaves and joins, beside ctdbd.
 """
 
 from __future__ import annotations
@@ -14,8 +14,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 
 from benchmarks import scaling_records
-from benchmarks.releases import DAEMONS
-from benchmarks.report import Bound, Table, machine
+from benchmarks.report import DAEMONS, Bound, Table, machine
 from benchmarks.side import Node, Side
 from ctdbpy.client.connection import Connection
 from ctdbpy.errors import ClientError, LabError

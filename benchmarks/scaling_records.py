@@ -13,7 +13,6 @@ from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, closing
 
 from benchmarks.questions import WALK_LIMIT_S, Figures, check_records
-from benchmarks.releases import EARLIER, flavour_of, install_earlier
 from benchmarks.report import Table, Target
 from benchmarks.side import Side
 from benchmarks.views import Pipe, View, Views
@@ -109,10 +108,8 @@ class Subject:
 
 
 def _measure(daemon: str, nodes: int, records: int) -> tuple[Figures, Figures]:
-    side = Side(flavour_of(daemon), nodes=nodes)
+    side = Side(daemon, nodes=nodes)
     with side.lab, ExitStack() as cleanup:
-        if daemon == EARLIER:
-            install_earlier(side.cluster)
         side.start_cluster()
         for worker in side.nodes:
             cleanup.callback(worker.close)
@@ -123,7 +120,7 @@ def _measure(daemon: str, nodes: int, records: int) -> tuple[Figures, Figures]:
         subject.spread()
         copied = subject.measure()
         if daemon == "ctdbpy":
-            # The other daemons may lose the last changes of a stopped node.
+            # ctdbd may lose the last changes of a stopped node.
             subject.check()
         return new, copied
 
@@ -133,10 +130,10 @@ def ask(daemons: Sequence[str], sizes: Sequence[int], records: int, rounds: int)
     targets = [
         Target("ctdbpy 16", f"{event} MB", ratio, at_least=False, reference=reference)
         for event in EVENTS
-        for ratio, reference in ((1.5, "ctdbpy 3"), (0.05, f"{EARLIER} 16"))
+        for ratio, reference in ((1.5, "ctdbpy 3"), (0.05, "debian 16"))
     ]
-    new = Table(f"{records:,} new records, by daemon and number of nodes", targets)
-    copied = Table("the same, with an old copy of each record on every node", targets)
+    new = Table(f"{records:,} new records, by daemon and number of nodes", targets, subject="new")
+    copied = Table("the same, with an old copy of each record on every node", targets, subject="copied")
     for _ in range(rounds):
         results = {
             f"{daemon} {nodes}": _measure(daemon, nodes, records) for daemon in daemons for nodes in sizes

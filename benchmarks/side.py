@@ -14,7 +14,6 @@ from pathlib import Path
 from types import TracebackType
 from typing import IO, Any, Self
 
-from benchmarks.releases import EARLIER, flavour_of, install_earlier
 from ctdbpy.errors import LabError
 from ctdbpy.lab import HostProcess, Lab
 from ctdbpy.lab.services import Cluster
@@ -29,16 +28,12 @@ def add_side_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--seconds", type=float, default=3.0, help="how long each run lasts")
     parser.add_argument("--only", choices=("debian", "ctdbpy"), help="ask one daemon alone, to look at it")
-    parser.add_argument("--earlier", action="store_true", help=f"measure release {EARLIER}, too")
     parser.add_argument("--disk", action="store_true", help="keep the hosts' files in $TMPDIR, not in memory")
 
 
 def flavours(options: argparse.Namespace) -> list[str]:
     """Return the daemons that the command line asks for."""
-    daemons = [options.only] if options.only else ["debian", "ctdbpy"]
-    if options.earlier:
-        daemons.append(EARLIER)
-    return daemons
+    return [options.only] if options.only else ["debian", "ctdbpy"]
 
 
 class Node:
@@ -112,7 +107,7 @@ class Side:
         self.lab = Lab(nodes=nodes, clients=clients, on_disk=on_disk, disk="directory")
         self.cluster = Cluster(
             self.lab,
-            flavour_of(flavour),
+            flavour,
             log_level="NOTICE",
             priority=True,
             secure=secure,
@@ -142,8 +137,6 @@ class Side:
     def start_cluster(self) -> None:
         """Start the daemon and the worker of every node."""
         self.cluster.configure()
-        if self.flavour == EARLIER:
-            install_earlier(self.cluster)
         self.cluster.up()
         self.nodes = [Node(self.lab, host) for host in self.lab.nodes]
 

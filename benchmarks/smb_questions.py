@@ -230,8 +230,6 @@ def main() -> int:
     names = options.questions or [*QUESTIONS, "everyday"]
     if unknown := set(names) - {*QUESTIONS, *rows, "everyday"}:
         parser.error(f"unknown questions: {', '.join(sorted(unknown))}")
-    if options.earlier and options.fs != "shared":
-        parser.error("--earlier needs --fs shared")
     print(machine(), flush=True)
     if contended := [name for name in names if name in QUESTIONS]:
         _ask_contended(contended, options)

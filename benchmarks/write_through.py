@@ -56,7 +56,7 @@ def compare(bed: Bed, rounds: int) -> Table:
         for n in $(seq {SMALL_FILES}); do head -c {SMALL_KIB}K large >small$n; done
         """,
     )
-    table = Table(f"writes of one client; {bed.spec}")
+    table = Table(f"writes of one client; {bed.spec}", subject="writes")
     for number in range(rounds):
         table.add({share: _measure(bed, share, f"round{number}") for share in SHARES})
     return table

@@ -18,7 +18,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from benchmarks import report
+from benchmarks import figures, report
 from benchmarks.outages import faults, table, trial
 from benchmarks.outages.faults import Fault
 from ctdbpy.errors import LabError
@@ -93,6 +93,10 @@ class Column:
                 for host in stack.lab.nodes:
                     shutil.copy(stack.cluster.log(host), kept / f"{host}.log")
         table.save(kept / "result.json", result)
+        figures.record("versions", self._flavour, self.versions)
+        for group, outcome in (("hit", result.hit), ("bystanders", result.bystanders)):
+            if outcome:
+                figures.record(f"{fault.key} {group}", self._flavour + self._setup.title, outcome.figures())
         outcomes = [outcome for outcome in (result.hit, result.bystanders) if outcome]
         self._say(f"{fault.title}{self._setup.title}: {'; bystanders: '.join(map(table.cell, outcomes))}")
         for error in sorted({error for outcome in outcomes for error in outcome.errors}):

@@ -38,15 +38,18 @@ def load(path: Path) -> Result | None:
     return Result(Outcome(**fields["hit"]), fields["bystanders"] and Outcome(**fields["bystanders"]))
 
 
-def is_worse(ours: Outcome, theirs: Outcome) -> bool:
-    """Return whether clients fared worse with ctdbpyd than with ctdbd, in any respect."""
-    return (
-        ours.wait_s > theirs.wait_s * _WAIT_FACTOR + _WAIT_MARGIN_S
-        or ours.still_waits > theirs.still_waits
-        or ours.sessions_lost > theirs.sessions_lost
-        or len(ours.errors) > len(theirs.errors)
-        or ours.writes_lost > theirs.writes_lost
-    )
+def is_longer(ours_s: float, theirs_s: float) -> bool:
+    """Return whether a wait under ctdbpyd is longer than that under ctdbd, by more than noise."""
+    return ours_s > theirs_s * _WAIT_FACTOR + _WAIT_MARGIN_S
+
+
+def is_worse(ours: Mapping[str, float], theirs: Mapping[str, float]) -> bool:
+    """Return whether clients fared worse with ctdbpyd than with ctdbd, in any respect.
+
+    Both have a wait `wait_s`. All their other figures count some harm.
+    """
+    has_more_harm = any(count > theirs[name] for name, count in ours.items() if name != "wait_s")
+    return has_more_harm or is_longer(ours["wait_s"], theirs["wait_s"])
 
 
 def render(rows: Mapping[str, tuple[Result | None, Result | None]]) -> str:
@@ -70,4 +73,5 @@ def cell(outcome: Outcome | None) -> str:
 
 
 def _cells(theirs: Outcome | None, ours: Outcome | None) -> tuple[str, str]:
-    return cell(theirs), f"**{cell(ours)}**" if theirs and ours and is_worse(ours, theirs) else cell(ours)
+    is_bold = theirs and ours and is_worse(ours.figures(), theirs.figures())
+    return cell(theirs), f"**{cell(ours)}**" if is_bold else cell(ours)

@@ -8,7 +8,7 @@ import threading
 import time
 from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import closing
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass
 from typing import Final
 
 from benchmarks.outages.faults import Fault
@@ -41,6 +41,10 @@ class Outcome:
     writes_lost: int
     #: A client was still waiting when the measurement was given up.
     still_waits: bool = False
+
+    def figures(self) -> dict[str, float]:
+        """Return the fields as numbers."""
+        return {**asdict(self), "errors": len(self.errors)}
 
 
 @dataclass(frozen=True, slots=True)

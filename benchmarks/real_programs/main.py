@@ -101,6 +101,7 @@ def _measure(kind: type[Bed], protocols: Sequence[str], given: argparse.Namespac
                     lines = [*result.lines(), *(f"| {line}" for line in scene.output.splitlines())]
                     heading = f"{time.strftime('%T')} {daemon}, round {number}: {result.title}"
                     print(heading, *lines, sep="\n    ", flush=True)
+                    result.record(kind.flavour)
                     yield result
 
 

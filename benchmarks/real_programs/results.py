@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final
 
+from benchmarks import figures
 from ctdbpy.lab.clients.programs import Outcome, Report
 from ctdbpy.lab.clients.programs.worker import AFFECTED, OTHER, THIRD
 from ctdbpy.lab.clients.programs.workload import PROBES
@@ -58,6 +59,26 @@ class Round:
             for each in self.report.outcomes
             if (each.job.protocol, each.job.program) == (protocol, probe) and each.job.side in sides
         ]
+
+    def record(self, flavour: str) -> None:
+        """Hand the figures to `./dev bench page`. A round without a bystander has none for it."""
+        for protocol in self.protocols:
+            if affected := self.programs(protocol, AFFECTED):
+                figures.record(f"{self.title} {protocol}", flavour, self._harm(protocol, affected))
+            for probe in PROBES:
+                if waits_s := [each.wait_s for each in self.probes(protocol, probe)]:
+                    figures.record(f"{self.title} {protocol} {probe}", flavour, {"wait_s": max(waits_s)})
+
+    def _harm(self, protocol: str, affected: Sequence[Outcome]) -> dict[str, float]:
+        """Errors and wrong data count at both addresses. Wrong data of `holder` is a lost lock."""
+        both = [*affected, *self.programs(protocol, OTHER)]
+        return {
+            "wait_s": max(each.wait_s for each in affected),
+            "still_waits": any(each.still_waits for each in affected),
+            "errors": sum(len(each.errors) for each in both),
+            "locks_lost": sum(len(each.wrong_data) for each in both if each.job.program == "holder"),
+            "wrong_data": sum(len(each.wrong_data) for each in both if each.job.program != "holder"),
+        }
 
     def lines(self) -> Iterator[str]:
         """Describe the round."""
