@@ -7,6 +7,7 @@ A command sends about ten requests to each host. One login and one start of Pyth
 from __future__ import annotations
 
 import json
+import sys
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
@@ -63,11 +64,11 @@ def answer(line: bytes, handle: Callable[[dict[str, Any]], dict[str, Any]]) -> s
             reply = handle(json.loads(line))
         except CtdbpyError as error:
             reply = {"problems": [str(error)]}
-        print(json.dumps(reply))
+        json.dump(reply, sys.stdout)
         return 0
 
     result = run_forked(main, timeout_s=None, title="a step")
-    return json.dumps({"problems": [result.failure]}) if result.status else result.output.rstrip()
+    return json.dumps({"problems": [result.failure]}) if result.status else result.output
 
 
 def _take(address: str) -> Session:
