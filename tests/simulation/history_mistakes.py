@@ -32,6 +32,8 @@ def the_highest_number_wins(patch: pytest.MonkeyPatch) -> None:
 
 
 def a_booted_node_does_not_wait(patch: pytest.MonkeyPatch) -> None:
+    """The generation in the lock file would make it wait, too, so that check is also taken out."""
+    patch.setattr(stale_copies.StaleCopies, "_were_left_out", lambda _self, _present: False)
     patch.setattr(stale_copies, "nodes_to_wait_for", lambda _rule, _present, **_arbiter: [])
 
 

@@ -535,7 +535,7 @@ TABLE: tuple[Mutant, ...] = (
             ("each node goes by its own files", mistakes.each_node_goes_by_its_own_files, 1),
             ("the old rule is not asked", mistakes.the_old_rule_is_not_asked, 157),
             ("nodes that are away are not waited for", mistakes.nodes_that_are_away_are_not_waited_for, 223),
-            ("who has no records yet counts", mistakes.who_has_no_records_yet_counts, 213),
+            ("who has no records yet counts", mistakes.who_has_no_records_yet_counts, 110),
         )
     ),
     Mutant("a node once refused stays so", mistakes.refused_for_ever, ("Converges",), ("upgrade", "revive")),
@@ -599,7 +599,7 @@ TABLE: tuple[Mutant, ...] = (
         ("NothingVanishes",),
         _DIVERGING,
         2,
-        first=45,
+        first=197,
     ),
     *(
         Mutant(patch.__name__.replace("_", " "), patch, checkers, faults, nodes)

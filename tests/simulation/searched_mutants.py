@@ -35,7 +35,7 @@ FINDS = {
     "majority-waits-for-the-lock": "3-majority-lock rest first=lock_hangs first=power",
     "majority-waits-for-a-slow-lock": "3-majority-lock rest first=lock_hangs first=power",
     "mtu-wrong-mtu-leads": "3-lock rest first=small_packets",
-    "a copy that loses is not kept": "2-lock rest first=cut ends=power",
+    "a copy that loses is not kept": "2-arbiter rest first=cut ends=power ends=arbiter_old_disk",
     "kept copies are not reported": "2-lock rest first=foreign_disk",
     "the highest number wins": "2-lock rest first=foreign_disk",
     "wiped-copy-counts-as-empty": "2-lock rest first=stop ends=wipe",

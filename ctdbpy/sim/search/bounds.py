@@ -99,6 +99,7 @@ FULL: Final = _table(
     "2-arbiter rest first",
     "2-arbiter rest first=power,stop,cut ends=power,restart,blackout,arbiter,repair",
     "2-arbiter rest first=arbiter first=nodes,links",
+    "2-arbiter rest first=cut ends=power ends=arbiter_old_disk",
     "2-arbiter cold changes=power,cut,arbiter_restart",
     "3-majority rest first=nodes,links ends=power,pause,cut,repair",
     "3-majority rest first=power,stop ends=wipe,blackout",

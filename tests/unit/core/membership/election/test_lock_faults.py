@@ -68,6 +68,19 @@ def test_a_node_that_boots_without_link_and_file_system_does_not_serve_until_it_
     assert not troubles(cluster, 0)
 
 
+def test_the_node_that_served_last_does_not_lead_alone_with_a_lock_on_its_own_disk():
+    cluster = running(Quorum.LOCK, 2)
+    cluster.kill(1)
+    cluster.advance(15)
+    assert serving(cluster) == {0}
+    cluster.kill(0)
+    cluster.others, cluster.disks = {0: "own"}, {0: DISK}
+    cluster.restart(0)
+    for _ in range(100):
+        cluster.advance(0.2)
+        assert 0 not in cluster.leaders()
+
+
 @pytest.mark.release
 def test_linked_nodes_that_all_lack_the_file_system_serve_when_one_has_it():
     cluster = LockedCluster(Quorum.LOCK, 2, {0: DISK, 1: DISK})
