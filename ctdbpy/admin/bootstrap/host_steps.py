@@ -170,7 +170,10 @@ def finish(node: Node) -> None:
 
 
 def force_quorum(node: Node, *, lost: list[int], dry_run: bool) -> dict[str, Any]:
-    """Stop the daemon, and delete the lost nodes from this host's files. Returns the new quorum rule."""
+    """Stop the daemon, and delete the lost nodes from this host's files.
+
+    Returns the new quorum rule, and the public addresses that go with those nodes.
+    """
     paths = _paths(node)
     forced = lost_majority.plan(paths, lost)
     if not (dry_run or forced.is_stored):
@@ -181,7 +184,7 @@ def force_quorum(node: Node, *, lost: list[int], dry_run: bool) -> dict[str, Any
         restore_at_start(paths.cluster)
         forced = lost_majority.plan(paths, lost)
         forced.store()
-    return {"rule": forced.config.rule.text}
+    return {"rule": forced.config.rule.text, "addresses": forced.addresses}
 
 
 def start_daemon(node: Node) -> None:

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from ctdbpy.admin.configuration.edits import without_node
+from ctdbpy.admin.configuration import edits, removal
 from ctdbpy.client.connection import Connection, NoDaemon
 from ctdbpy.client.nodes import Cluster, connected
 from ctdbpy.config.configuration import Configuration, load, load_cluster
@@ -18,6 +18,7 @@ from ctdbpy.config.parsing.addresses import is_local_address
 from ctdbpy.config.parsing.files import read_text
 from ctdbpy.config.parsing.values import QuorumSetting
 from ctdbpy.config.paths import Paths
+from ctdbpy.config.schema.cluster_file import ClusterFile
 from ctdbpy.config.yaml.reader import read_cluster
 from ctdbpy.config.yaml.text_edits import with_value
 from ctdbpy.core.quorum import FORCED_VERSION_STEP, Quorum, QuorumConfig, QuorumRule, format_nodes
@@ -32,12 +33,16 @@ _CONNECT_TIMEOUT_S: Final = 2.0
 
 @dataclass(frozen=True, slots=True)
 class ForcedQuorum:
-    """The new files of a host. text: that of `nodes_file`, or None if it has the nodes deleted already."""
+    """The new files of a host. text: that of `nodes_file`, or None if it has the nodes deleted already.
+
+    addresses: the public addresses that only lost nodes could serve. They are removed with them.
+    """
 
     nodes_file: Path
     text: str | None
     quorum_file: QuorumFile
     config: QuorumConfig
+    addresses: list[str]
 
     @property
     def is_stored(self) -> bool:
@@ -82,12 +87,16 @@ def plan(paths: Paths, lost: Collection[int]) -> ForcedQuorum:
     )
     is_agreed = old.version and old.rules == (rule,)
     config = old if is_agreed else QuorumConfig(old.version + FORCED_VERSION_STEP, rule)
-    path = paths.cluster if configuration.cluster else Path(configuration.paths.nodes)
-    text = None
+    file, text = configuration.cluster, None
     if is_listed or needs_majority:
-        edit = _edit_cluster_file if configuration.cluster else _edit_nodes_file
-        text = edit(configuration, lost, needs_majority=needs_majority)
-    return ForcedQuorum(path, text, quorum_file, config)
+        if file:
+            text = _edit_cluster_file(file, lost, voters, needs_majority=needs_majority)
+            load_cluster(text, file.source, configuration.paths)
+        else:
+            text = _edit_nodes_file(configuration, lost, needs_majority=needs_majority)
+    path = paths.cluster if file else Path(configuration.paths.nodes)
+    addresses = edits.addresses_left_without_node(file, lost) if file else []
+    return ForcedQuorum(path, text, quorum_file, config, addresses)
 
 
 def _check_lost(configuration: Configuration, lost: Collection[int]) -> None:
@@ -106,15 +115,16 @@ def _check_lost(configuration: Configuration, lost: Collection[int]) -> None:
                 raise ClientError(f"the daemon of node {node.pnn} still runs")
 
 
-def _edit_cluster_file(configuration: Configuration, lost: Collection[int], *, needs_majority: bool) -> str:
-    file = configuration.cluster
-    assert file is not None
+def _edit_cluster_file(
+    file: ClusterFile, lost: Collection[int], voters: Collection[int], *, needs_majority: bool
+) -> str:
+    # Without a quorum, `ip remove` cannot do this first.
+    for address in edits.addresses_left_without_node(file, lost):
+        file = read_cluster(edits.without_address(file, address), file.source)
     for pnn in lost:
         if node := file.node(pnn):
-            file = read_cluster(without_node(file, node), file.source)
-    text = with_value(file.text, ("quorum",), "majority", file.source) if needs_majority else file.text
-    load_cluster(text, file.source, configuration.paths)
-    return text
+            file = read_cluster(removal.delete(file, node, voters), file.source)
+    return with_value(file.text, ("quorum",), "majority", file.source) if needs_majority else file.text
 
 
 def _edit_nodes_file(configuration: Configuration, lost: Collection[int], *, needs_majority: bool) -> str:

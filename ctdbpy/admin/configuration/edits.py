@@ -53,13 +53,12 @@ def with_node(file: ClusterFile, node: ClusterNode) -> str:
 def without_node(file: ClusterFile, node: ClusterNode) -> str:
     """The text in which a node is deleted, and no address names it. Raises ClientError."""
     others = frozenset(each.number for each in file.nodes if not each.deleted) - {node.number}
-    served = {each.address for each in file.addresses if any(map(each.is_for, others))}
+    if unserved := addresses_left_without_node(file, [node.number]):
+        raise ClientError(
+            f"cannot remove {node.title}: no other node can serve {unserved[0]}; remove that first"
+        )
     changed: dict[int, list[str] | None] = {}
     for index, each in enumerate(file.addresses):
-        if each.address not in served:
-            raise ClientError(
-                f"cannot remove {node.title}: no other node can serve {each.address}; remove that first"
-            )
         new = replace(
             each, nodes=each.nodes and each.nodes & others, home=each.home if each.home in others else None
         )
@@ -69,6 +68,13 @@ def without_node(file: ClusterFile, node: ClusterNode) -> str:
     text = with_items(file.text, "addresses", changed, [], file.source) if changed else file.text
     deleted = format_node(ClusterNode(node.number, "", deleted=True))
     return with_items(text, "nodes", {file.nodes.index(node): deleted}, [], file.source)
+
+
+def addresses_left_without_node(file: ClusterFile, removed: Collection[int]) -> list[str]:
+    """The public addresses that no node but these can serve."""
+    others = [each.number for each in file.nodes if not each.deleted and each.number not in removed]
+    served = {each.address for each in file.addresses if any(map(each.is_for, others))}
+    return list(dict.fromkeys(each.address for each in file.addresses if each.address not in served))
 
 
 def with_successor(file: ClusterFile, lost: ClusterNode, node: ClusterNode) -> str:

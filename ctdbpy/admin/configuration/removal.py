@@ -21,12 +21,22 @@ _MAIN_SITE: Final = ("main site",)
 
 
 def edit(file: ClusterFile, node: ClusterNode, voters: Collection[int]) -> tuple[str, str]:
-    """The text of the file without the node, and a warning or "". Raises ClientError and ConfigError.
+    """The text of the file without the node, and a warning or "". Raises as `delete` does."""
+    text = delete(file, node, voters)
+    remaining = [each.number for each in file.nodes if not each.deleted and each is not node]
+    if len(remaining) == 2 and all(pnn in voters for pnn in remaining) and file.lacks_tie_breaker:
+        return with_value(text, ("quorum",), "majority", file.source), NEEDS_BOTH
+    return text, ""
+
+
+def delete(file: ClusterFile, node: ClusterNode, voters: Collection[int]) -> str:
+    """The text without the node, in which the voters' site is the main one. Raises ClientError, ConfigError.
 
     voters: the nodes that count for the quorum now. After a promotion, the file names another main site.
     """
-    remaining = [each for each in file.nodes if not each.deleted and each is not node]
-    sites = [each.site for each in remaining if each.number in voters]
+    sites = [
+        each.site for each in file.nodes if not each.deleted and each is not node and each.number in voters
+    ]
     if not sites:
         raise ClientError(
             f"cannot remove {node.title}: it is the last node of the main site; "
@@ -38,9 +48,7 @@ def edit(file: ClusterFile, node: ClusterNode, voters: Collection[int]) -> tuple
     text = edits.without_node(file, node)
     if read_cluster(text, file.source).effective_main_site != sites[0]:
         text = with_value(text, _MAIN_SITE, sites[0], file.source)
-    if len(remaining) == 2 and len(sites) == 2 and file.lacks_tie_breaker:
-        return with_value(text, ("quorum",), "majority", file.source), NEEDS_BOTH
-    return text, ""
+    return text
 
 
 def voters_of(cluster: Cluster, file: ClusterFile) -> frozenset[int]:

@@ -52,6 +52,8 @@ class Administrator:
         self._used = set()
         #: Nodes whose removal has begun. Advice to remove them leads in a circle.
         self._leaving = set()
+        #: The advice that is being followed, the outermost first.
+        self._following = []
 
     # --- commands ---------------------------------------------------------------------------------
 
@@ -181,6 +183,8 @@ class Administrator:
         self.run(f"cluster force-quorum --yes {' '.join(f'--lost {numbers[host]}' for host in lost)}")
         for host in lost:
             self._cluster.forget(host)
+        sites = set(self._cluster.nodes.values())
+        self._cluster.addresses = {each: at for each, at in self._cluster.addresses.items() if at in sites}
         self.note_change()
 
     def _remove_address(self, address):
@@ -207,7 +211,11 @@ class Administrator:
         self._log(f"advice: {name}")
         followed[name] += 1
         self.counts["pieces of advice followed"] += 1
+        if self._following.count(name) >= _TIMES_MAX:
+            raise Failure(f"the advice leads in a circle: {', '.join(self._following)}")
+        self._following.append(name)
         found[name]()
+        self._following.pop()
         return True
 
     def _advice(self, text):

@@ -47,7 +47,7 @@ def force_quorum(session: Session, names: tuple[str, ...], this_node: bool) -> N
     split brain.
 
     With --lost, it deletes these nodes on all remaining hosts by ssh, makes those the quorum, and restarts
-    their daemons.
+    their daemons. It also removes the public addresses that no other node can serve.
 
     Without --lost, it needs no ssh, edits no list of nodes, and restarts nothing, as containers require.
     The connected nodes read their list again, and stop counting the nodes that it deletes. If that is not
@@ -72,8 +72,11 @@ def force_quorum(session: Session, names: tuple[str, ...], this_node: bool) -> N
         raise ClientError(
             f"{_UNCHANGED}one host would need {rule}, another {others[0]}; give all the same files"
         )
+    deleted = format_nodes(lost)
+    if addresses := replies[0]["addresses"]:
+        deleted += f" and {', '.join(addresses)}, which no other node can serve,"
     session.confirm(
-        f"{format_nodes(lost)} will be deleted without fencing, and the last changes of users and shares may "
+        f"{deleted} will be deleted without fencing, and the last changes of users and shares may "
         "be missing. If such a node runs or starts again, both sides can serve and damage files"
     )
     # Deleted nodes have no names.
@@ -84,7 +87,7 @@ def force_quorum(session: Session, names: tuple[str, ...], this_node: bool) -> N
     needs_both = rule.votes_needed == len(rule.members) == 2 and not rule.arbiter
     session.show_result(
         Done(
-            f"the cluster starts without {format_nodes(lost)}; see 'ctdbctl status'",
+            f"the cluster starts without {deleted.removesuffix(',')}; see 'ctdbctl status'",
             warning=NEEDS_BOTH if needs_both else None,
         )
     )
