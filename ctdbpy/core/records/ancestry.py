@@ -82,7 +82,7 @@ def compare(one: Copy, other: Copy) -> Relation:
 
 
 def choose(copies: Mapping[int, Copy], verifying: Collection[int] = ()) -> int:
-    """The node whose copy all nodes get: the one of the highest rank, or a descendant of that.
+    """The node whose copy all nodes get: the one of the highest rank, or a successor of that.
 
     verifying: the nodes that would have noticed damage. ctdbd does not.
     """
@@ -91,8 +91,8 @@ def choose(copies: Mapping[int, Copy], verifying: Collection[int] = ()) -> int:
         copies, key=lambda pnn: (_rank(copies[pnn], copies), pnn in verifying, -pnn), reverse=True
     )
     best = ranked.pop(0)
-    while descendants := [pnn for pnn in ranked if compare(copies[pnn], copies[best]) is Relation.DESCENDANT]:
-        best = descendants[0]
+    while successors := [pnn for pnn in ranked if _succeeds(copies[pnn], copies[best])]:
+        best = successors[0]
         ranked.remove(best)
     return best
 
@@ -201,6 +201,22 @@ def _is_replaceable(copy: Copy, copies: Mapping[int, Copy]) -> bool:
         _epoch_end(each, copy.history.epochs[-1].epoch_id) for each in copies.values() if not each.is_damaged
     )
     return any(each and (each.flags & SEALED or each.number >= copy.content.number) for each in ends)
+
+
+def _succeeds(copy: Copy, other: Copy) -> bool:
+    """True for a descendant, and for a copy that has served on without the last commit of a left-out node.
+
+    That commit was probably interrupted. A node that has booted since cannot prove it, so the two count as
+    diverged, and the loser is kept.
+    """
+    relation = compare(copy, other)
+    if relation is not Relation.DIVERGED or other.is_unbroken or other.is_damaged:
+        return relation is Relation.DESCENDANT
+    fork = _last_common_epoch(copy.history, other.history)
+    if _epochs_after(other.history, fork) or not _epochs_after(copy.history, fork):
+        return False
+    end = _epoch_end(copy, fork)
+    return end is not None and end.number == other.content.number - 1
 
 
 def _covers(copy: Copy, other: Copy, fork: int) -> bool:

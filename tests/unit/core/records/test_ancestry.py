@@ -153,3 +153,11 @@ def test_a_damaged_copy_loses_unless_it_alone_has_the_last_commits() -> None:
     assert choose({0: booted(flipped), 1: booted(LATER), 2: booted(LATER)}) == 1
     assert compare(damaged, LATER).is_loss and compare(booted(flipped), booted(LATER)).is_loss
     assert choose({0: damaged, 1: Copy(LATER.content, is_complete=True)}) == 1
+
+
+@pytest.mark.parametrize(("ahead", "is_unbroken", "winner"), [(1, False, 1), (2, False, 0), (1, True, 0)])
+def test_a_booted_node_that_served_on_alone_wins_against_an_interrupted_commit(ahead, is_unbroken, winner):
+    cut_off = replace(committed(BASE, ahead), is_unbroken=is_unbroken)
+    served_alone = booted(committed(recovered(booted(BASE), 11), 1, "b"))
+    assert compare(cut_off, served_alone) is Relation.DIVERGED
+    assert choose({0: cut_off, 1: served_alone}) == winner
