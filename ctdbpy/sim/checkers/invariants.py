@@ -23,7 +23,7 @@ from ctdbpy.sim.machine.node import SimNode
 from ctdbpy.sim.workloads.clients import COUNTER, SimClient, number_in
 from ctdbpy.sim.workloads.transactions import TXN_KEY
 from ctdbpy.wire.arbiter import ArbiterStatus
-from ctdbpy.wire.constants import NodeFlag, RecoveryMode, RunState, flag_names
+from ctdbpy.wire.constants import UNKNOWN_PNN, NodeFlag, RecoveryMode, RunState, flag_names
 from ctdbpy.wire.records import RecordHeader
 
 #: When a paused host continues, its clients may change records for this long until its databases are frozen.
@@ -603,7 +603,8 @@ class OneHost(Checker):
             table = node.node.components.addresses.table
             for address, entry in table.entries.items():
                 hosts = [each.pnn for each in self.history.nodes if address in each.host.reachable]
-                if hosts != [entry.pnn]:
+                # `Converges` checks that each address is served if a node can serve it.
+                if (hosts or [UNKNOWN_PNN]) != [entry.pnn]:
                     raise self.fail(f"n{node.pnn} has {address} on node {entry.pnn}, but it is on {hosts}")
 
 
