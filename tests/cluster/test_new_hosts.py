@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from ctdbpy.lab import clock
+from ctdbpy.lab import clock, power
 from ctdbpy.lab.bed import EXPORT, INITIATOR, LUN_FILE, TARGET, UID, Bed
 from ctdbpy.lab.services import PASSWORD
 
@@ -64,6 +64,24 @@ def test_one_of_two_nodes_is_replaced_at_another_address():
         bed.ctl(f"node replace n1 --address {bed.lab.address('n2', 'private')} --yes")
         bed.lab.power_off("n0")
         wait_served(bed)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    "line", ["node replace n2 --address {spare}", "node remove n2"], ids=["replace", "remove"]
+)
+def test_a_node_that_is_lost_with_its_fence_device_holds_nothing_up(line):
+    with Bed(3, [], spares=1, fencing=True) as bed:
+        lab = bed.lab
+        add_share(bed)
+        for host in ("n0", "n1"):
+            lab.shell(host, f"mount -t tmpfs none {Path(power.SOCKET).parent}")
+        lab.power_off("n2")
+        lab.wait_for("n0", "ctdbctl why recovery | grep 'cannot fence node 2'")
+        bed.ctl(f"{line.format(spare=lab.address('n3', 'private'))} --yes")
+        assert 2 not in names(bed)
+        wait_served(bed)
+        bed.add_users("later")
 
 
 def test_a_node_is_added_while_another_is_off():
