@@ -201,7 +201,9 @@ def _edit_list(
             for index, each in enumerate(old.value)
         ]
         items = (
-            each if isinstance(each, str) else f"{{{', '.join(each)}}}" for each in (*kept, *added) if each
+            each if isinstance(each, str) else _one_line(load_as_strings("\n".join(each)))
+            for each in (*kept, *added)
+            if each
         )
         return f"{text[:start]}[{', '.join(items)}]{text[end:]}"
     column = old.start_mark.column
@@ -241,6 +243,13 @@ def _insert_below(text: str, position: int, lines: str) -> str:
 def _block_style(keys: Keys, value: str, column: int) -> str:
     names = (f"{' ' * (column + 2 * depth)}{quoted(str(key))}:" for depth, key in enumerate(keys))
     return "\n".join(names) + f" {value}\n"
+
+
+def _one_line(data: Any) -> str:
+    """A result of `load_as_strings`, in flow style."""
+    if isinstance(data, dict):
+        return f"{{{', '.join(f'{quoted(key)}: {_one_line(each)}' for key, each in data.items())}}}"
+    return f"[{', '.join(map(_one_line, data))}]" if isinstance(data, list) else quoted(data)
 
 
 def _flow_style(keys: Keys, value: str) -> str:

@@ -39,7 +39,8 @@ def read(text):
 @pytest.mark.parametrize("text", [BLOCKS, FLOW])
 def test_each_edit_keeps_the_rest_of_the_file(text):
     file = read(text)
-    file = read(edits.with_node(file, node := ClusterNode(2, "10.0.0.3", "yes")))
+    node = ClusterNode(2, "10.0.0.3", "yes", tunables=(("MonitorInterval", 5),))
+    file = read(edits.with_node(file, node))
     file = read(edits.with_addresses(file, [NEW]))
     file = read(edits.without_address(file, "192.0.2.2"))
     file = read(edits.without_node(file, file.nodes[1]))
