@@ -90,12 +90,18 @@ def cluster_fence_problem(
     if by_disk and settings.disk_heartbeat is None:
         line = by_disk[0].fences[0][0].line
         return f"{line}: fence: 'disk: yes' needs the setting 'disk heartbeat' in section cluster"
-    if with_devices and not _default_levels(settings) and settings.watchdog is None:
+    if needs_own_devices(file, settings):
         for each in present:
             if not each.fences:
                 why = "if it is lost, the others wait for ever"
                 return f"{each.line}: {each.title} has no fence device, but others have: {why}; add one"
     return ""
+
+
+def needs_own_devices(file: ClusterFile, settings: Settings) -> bool:
+    """True if lost nodes are fenced, and nothing would fence one that lists no device."""
+    has_devices = any(each.fences for each in file.nodes if not each.deleted)
+    return has_devices and not _default_levels(settings) and settings.watchdog is None
 
 
 def why_unusable(option: str) -> str:

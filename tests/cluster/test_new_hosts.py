@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import json
+import shlex
 from contextlib import closing
 from pathlib import Path
 
@@ -11,7 +12,7 @@ import pytest
 
 from ctdbpy.lab import clock, power
 from ctdbpy.lab.bed import EXPORT, INITIATOR, LUN_FILE, TARGET, UID, Bed
-from ctdbpy.lab.services import PASSWORD
+from ctdbpy.lab.services import FENCE_DEVICE, PASSWORD
 
 pytestmark = [pytest.mark.release, pytest.mark.timeout(900)]
 
@@ -66,22 +67,50 @@ def test_one_of_two_nodes_is_replaced_at_another_address():
         wait_served(bed)
 
 
+def lose_with_fence_device(bed):
+    """n2 loses its power, and the others cannot reach its switch."""
+    add_share(bed)
+    # The commands then have a maintenance record to look for, while the databases are frozen.
+    bed.ctl("node drain n2 --yes")
+    bed.ctl("node resume n2 --wait")
+    for host in ("n0", "n1"):
+        bed.lab.shell(host, f"mount -t tmpfs none {Path(power.SOCKET).parent}")
+    bed.lab.power_off("n2")
+    bed.lab.wait_for("n0", "ctdbctl why recovery | grep 'cannot fence node 2'")
+
+
+def fence_option(**more):
+    return f"--fence {shlex.quote(json.dumps(FENCE_DEVICE | more))}"
+
+
 @pytest.mark.long
-@pytest.mark.parametrize(
-    "line", ["node replace n2 --address {spare}", "node remove n2"], ids=["replace", "remove"]
-)
-def test_a_node_that_is_lost_with_its_fence_device_holds_nothing_up(line):
+def test_a_node_whose_fence_fails_is_removed_and_a_host_is_added_with_its_device():
+    with Bed(3, [], spares=1, fencing=True) as bed:
+        lose_with_fence_device(bed)
+        bed.ctl("node remove n2 --yes")
+        wait_served(bed)
+        add = f"node add {bed.lab.address('n3', 'private')} --yes"
+        assert "name its device with --fence" in bed.refusal(add)
+        bed.ctl(f"{add} {fence_option()}")
+        assert list(names(bed)) == [0, 1, 3]
+
+
+@pytest.mark.long
+def test_a_node_whose_fence_fails_is_replaced_with_another_device():
     with Bed(3, [], spares=1, fencing=True) as bed:
         lab = bed.lab
-        add_share(bed)
-        for host in ("n0", "n1"):
-            lab.shell(host, f"mount -t tmpfs none {Path(power.SOCKET).parent}")
-        lab.power_off("n2")
-        lab.wait_for("n0", "ctdbctl why recovery | grep 'cannot fence node 2'")
-        bed.ctl(f"{line.format(spare=lab.address('n3', 'private'))} --yes")
-        assert 2 not in names(bed)
+        lose_with_fence_device(bed)
+        replace = f"node replace n2 --address {lab.address('n3', 'private')} --yes"
+        assert "name its device with --fence" in bed.refusal(replace)
+        bed.ctl(f"{replace} {fence_option()}")
         wait_served(bed)
         bed.add_users("later")
+
+        bed.stop_daemon("n3")
+        bed.ctl(f"node replace n2 --yes {fence_option(timeout=33)}")
+        for host in ("n0", "n1", "n3"):
+            lab.shell(host, "grep 'timeout: 33' /etc/ctdbpy/cluster.yaml")
+        wait_served(bed)
 
 
 def test_a_node_is_added_while_another_is_off():

@@ -34,10 +34,12 @@ from ctdbpy.client.connection import Refused, TimeUp
 from ctdbpy.client.nodes import Cluster, connected
 from ctdbpy.client.quorum import profiles_of, quorum_of
 from ctdbpy.config.configuration import load
+from ctdbpy.config.fences import needs_own_devices
 from ctdbpy.config.key_file import read_keys
 from ctdbpy.config.parsing.addresses import is_local_address
 from ctdbpy.config.paths import Paths
 from ctdbpy.config.schema.cluster_file import ClusterFile, ClusterNode
+from ctdbpy.config.schema.fence_devices import FenceLevels
 from ctdbpy.config.schema.nodes import PORT_DEFAULT
 from ctdbpy.config.yaml.reader import read_cluster
 from ctdbpy.daemon.files import own_address
@@ -68,6 +70,7 @@ class Choices:
 
     copies: the host gets this node's smb.conf, NFS settings and event scripts.
     skip_unreachable: cluster.yaml changes although further nodes are off.
+    fences: the devices that can switch the host off.
     """
 
     copies: bool = True
@@ -76,6 +79,7 @@ class Choices:
     new_arbiter: str = ""
     storage_driver: str = ""
     has_second_path: bool = True
+    fences: FenceLevels = ()
 
 
 @dataclass(slots=True)
@@ -112,8 +116,9 @@ def prepare_new(cluster: Cluster, paths: Paths, new: NewNode, choices: Choices) 
             f"cannot add {new.address}: it is {node.title} already; see 'ctdbctl node replace'"
         )
     if node:
-        return _checked(cluster, paths, Enrolment(node, file.text, lost=node), choices)
+        return _checked(cluster, paths, _at_same_address(cluster, file, node, choices), choices)
 
+    _require_fences(file, paths, new.address, choices)
     if choices.site in ("", file.effective_main_site):
         _require_both_voters(cluster, new)
     notes = []
@@ -130,7 +135,8 @@ def prepare_new(cluster: Cluster, paths: Paths, new: NewNode, choices: Choices) 
         )
     is_name_free = all(each.name != report.name for each in file.nodes)
     name = new.name or (report.name if is_name_free else "")
-    node = ClusterNode(_next_number(file), new.address, name, site=choices.site or file.effective_main_site)
+    site = choices.site or file.effective_main_site
+    node = ClusterNode(_next_number(file), new.address, name, fences=choices.fences, site=site)
     note = ""
     if choices.has_second_path:
         node, note = second_addresses.add_to_node(file, own, node, (ours, report), load(paths).port)
@@ -168,14 +174,17 @@ def prepare_successor(cluster: Cluster, paths: Paths, pnn: int, address: str, ch
         raise ClientError(f"cannot replace {lost.title}: it is connected; power its old host off first")
     if not is_moved:
         _look(cluster, file, NewNode(lost.address, lost.name))
-        return _checked(cluster, paths, Enrolment(lost, file.text, lost=lost), choices)
+        return _checked(cluster, paths, _at_same_address(cluster, file, lost, choices), choices)
 
     if other := _node_at(file, address):
         raise InvalidArgument(f"cannot replace {lost.title} by {address}: that is {other.title}")
+    _require_fences(file, paths, address, choices)
     own, ours, report = _look(cluster, file, NewNode(address, lost.name))
     # A number keeps its address, so the old host can never pass for its successor. The fence devices would
     # power off the old host, and report success.
-    node = replace(lost.with_second_address(""), number=_next_number(file), address=address, fences=())
+    node = replace(
+        lost.with_second_address(""), number=_next_number(file), address=address, fences=choices.fences
+    )
     node, note = second_addresses.add_to_node(file, own, node, (ours, report), load(paths).port)
     text = edits.with_successor(file, lost, node)
     plan = edits.plan(cluster, file, text, skip_unreachable=choices.skip_unreachable)
@@ -212,6 +221,24 @@ def run(cluster: Cluster, paths: Paths, enrolment: Enrolment) -> None:
         arbiter.wait_ready(cluster, enrolment.new_arbiter)
 
 
+def _at_same_address(cluster: Cluster, file: ClusterFile, lost: ClusterNode, choices: Choices) -> Enrolment:
+    """The cluster file changes only if the host has other fence devices."""
+    if choices.fences in ((), lost.fences):
+        return Enrolment(lost, file.text, lost=lost)
+    node = replace(lost, fences=choices.fences)
+    text = edits.with_changed_node(file, lost, node)
+    plan = edits.plan(cluster, file, text, skip_unreachable=choices.skip_unreachable, leaving=[lost.number])
+    return Enrolment(node, text, plan, lost)
+
+
+def _require_fences(file: ClusterFile, paths: Paths, address: str, choices: Choices) -> None:
+    if not choices.fences and needs_own_devices(file, load(paths).settings):
+        raise InvalidArgument(
+            f"{_prefix(address)}the other nodes have fence devices, and would wait for ever if this one were "
+            "lost; name its device with --fence"
+        )
+
+
 def _node_at(file: ClusterFile, address: str) -> ClusterNode | None:
     return next((each for each in file.nodes if each.address == address and not each.deleted), None)
 
@@ -237,7 +264,7 @@ def _node_to_replace(file: ClusterFile, pnn: int, address: str) -> ClusterNode:
 def _left_to_do(file: ClusterFile, node: ClusterNode, second_path_note: str) -> Iterator[str]:
     if second_path_note:
         yield second_path_note
-    if any(each.fences for each in file.nodes):
+    if any(each.fences for each in file.nodes) and not node.fences:
         yield f"{node.title} has no fence device: add one to cluster.yaml"
 
 

@@ -50,6 +50,11 @@ def with_node(file: ClusterFile, node: ClusterNode) -> str:
     return with_items(file.text, "nodes", {}, [format_node(node)], file.source)
 
 
+def with_changed_node(file: ClusterFile, old: ClusterNode, new: ClusterNode) -> str:
+    """The text with another entry for a node."""
+    return with_items(file.text, "nodes", {file.nodes.index(old): format_node(new)}, [], file.source)
+
+
 def without_node(file: ClusterFile, node: ClusterNode) -> str:
     """The text in which a node is deleted, and no address names it. Raises ClientError."""
     others = frozenset(each.number for each in file.nodes if not each.deleted) - {node.number}

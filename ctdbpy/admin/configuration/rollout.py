@@ -147,7 +147,7 @@ def make_plan(
     """Have all nodes check a cluster file. Raises ClientError and ConfigError; nothing is changed.
 
     made_from: The text of which `text` is an edit. All nodes must have it, or the edit would undo others.
-    leaving: Nodes that the file deletes, and that the caller shuts down before it applies the plan.
+    leaving: Nodes that are off when the plan is applied: the file deletes them, or the caller replaces them.
     other_ways: What the caller's options can do about a node that is off, for the refusal.
     """
     new_file = read_cluster(text, str(source))
@@ -161,7 +161,7 @@ def make_plan(
     known = {node.pnn for node in nodes if not node.flags & NodeFlag.DELETED}
     members = [node.number for node in new_file.nodes if not node.deleted]
     # New nodes need not run yet.
-    unreachable = tuple(sorted(known.intersection(members) - set(reachable)))
+    unreachable = tuple(sorted(known.intersection(members) - {*reachable, *leaving}))
     if unreachable and not skip_unreachable:
         # Without the option, the removals of two absent nodes would each advise the other.
         option = " --skip-unreachable" if len(known.difference(connected(nodes))) > 1 else ""

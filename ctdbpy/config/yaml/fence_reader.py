@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from typing import Final
 
@@ -18,8 +18,9 @@ from ctdbpy.config.schema.fence_devices import (
     FenceKind,
     FenceLevels,
 )
-from ctdbpy.config.yaml.parser import Mapping, Sequence, Tree
+from ctdbpy.config.yaml.parser import Mapping, Sequence, Tree, parse_yaml
 from ctdbpy.config.yaml.tree_reader import TreeReader
+from ctdbpy.errors import ConfigError
 
 _COMMON_KEYS: Final = ("delay", "timeout", "trust status")
 #: The other keys of each kind. A key that ends in " file" names a file with a secret.
@@ -43,6 +44,15 @@ _DELAY_S_MAX: Final = 300
 _TIMEOUT_S_MAX: Final = 3600
 #: A BMC accepts user names of up to 16 bytes, and passwords of up to 20.
 _USERNAME_MAX: Final = 16
+
+
+def read_levels(items: Iterable[str], source: str) -> FenceLevels:
+    """Parse the items of a list `fence`, each from a text of its own. Raises ConfigError."""
+    problems: list[tuple[int, str]] = []
+    levels = FenceReader(problems).levels(Sequence(1, tuple(parse_yaml(each, source) for each in items)))
+    if problems:
+        raise ConfigError(f"cannot use {source}: " + "\n".join(text for _line, text in problems))
+    return levels
 
 
 class FenceReader(TreeReader):

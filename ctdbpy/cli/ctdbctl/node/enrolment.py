@@ -35,6 +35,13 @@ _copy_option = click.option(
 _skip_option = click.option(
     "--skip-unreachable", is_flag=True, help="Go on without further nodes that cannot be reached."
 )
+_fence_option = click.option(
+    "--fence",
+    "fences",
+    metavar="DEVICE",
+    multiple=True,
+    help="A device that can switch the host off, written as in cluster.yaml. Several are tried in order.",
+)
 _dry_run_option = click.option(
     "--dry-run", is_flag=True, help="Check the host and list the files, but change nothing."
 )
@@ -51,6 +58,7 @@ _dry_run_option = click.option(
     help="For a second node: the storage driver, or 'none'. Default: the one that works on both hosts.",
 )
 @click.option("--no-second-path", is_flag=True, help="Give the node no address in a second network.")
+@_fence_option
 @_copy_option
 @_skip_option
 @_dry_run_option
@@ -63,6 +71,7 @@ def add(
     arbiter: str | None,
     storage_driver: str,
     no_second_path: bool,
+    fences: tuple[str, ...],
     copies: bool,
     skip_unreachable: bool,
     dry_run: bool,
@@ -76,11 +85,13 @@ def add(
     from ctdbpy.admin.bootstrap.plan import parse_node
     from ctdbpy.admin.configuration.arbiter import parse_host
     from ctdbpy.cli.ctdbctl.cluster.questions import resolve_name
+    from ctdbpy.config.yaml.fence_reader import read_levels
 
     new, paths = parse_node(host, resolve_name(host)), Paths.from_environment(os.environ)
     new_arbiter = parse_host(arbiter) if arbiter else ""
+    levels = read_levels(fences, "--fence")
     choices = enrolment.Choices(
-        copies, skip_unreachable, site, new_arbiter, storage_driver, not no_second_path
+        copies, skip_unreachable, site, new_arbiter, storage_driver, not no_second_path, levels
     )
     prepare = partial(enrolment.prepare_new, paths=paths, new=new, choices=choices)
     _enrol(session, paths, prepare, "{address} becomes {title}", dry_run=dry_run)
@@ -93,13 +104,20 @@ def add(
     metavar="ADDRESS",
     help="The new host's private address, if it is another one. The node then gets a new number.",
 )
+@_fence_option
 @_copy_option
 @_skip_option
 @_dry_run_option
 @yes_option
 @click.pass_obj
 def replace(
-    session: Session, node: int, address: str | None, copies: bool, skip_unreachable: bool, dry_run: bool
+    session: Session,
+    node: int,
+    address: str | None,
+    fences: tuple[str, ...],
+    copies: bool,
+    skip_unreachable: bool,
+    dry_run: bool,
 ) -> None:
     """Set up a new host, or one with an empty disk, as a node that is lost, and wait until it serves.
 
@@ -107,6 +125,7 @@ def replace(
     """
     from ctdbpy.admin.bootstrap import enrolment
     from ctdbpy.client.addresses import parse_address
+    from ctdbpy.config.yaml.fence_reader import read_levels
 
     paths = Paths.from_environment(os.environ)
     prepare = partial(
@@ -114,7 +133,7 @@ def replace(
         paths=paths,
         pnn=node,
         address="" if address is None else parse_address(address).host,
-        choices=enrolment.Choices(copies, skip_unreachable),
+        choices=enrolment.Choices(copies, skip_unreachable, fences=read_levels(fences, "--fence")),
     )
     question = (
         "the host at {address} becomes {title}; go on only if the old host at {old_address} is off, "
