@@ -102,7 +102,11 @@ def test_a_node_whose_fence_fails_is_replaced_with_another_device():
         lose_with_fence_device(bed)
         replace = f"node replace n2 --address {lab.address('n3', 'private')} --yes"
         assert "name its device with --fence" in bed.refusal(replace)
-        bed.ctl(f"{replace} {fence_option()}")
+        replace += f" {fence_option()}"
+        assert "see 'ctdbctl why recovery'" in bed.refusal(replace)
+        assert "run 'ctdbctl node confirm-off 2'" in " ".join(bed.ctl("why recovery").split())
+        bed.ctl("node confirm-off 2 --yes")
+        bed.ctl(replace)
         wait_served(bed)
         bed.add_users("later")
 
