@@ -118,7 +118,10 @@ class Connection:
                 return packet
             left = deadline - time.monotonic()
             if left <= 0:
-                raise TimeUp(f"cannot get an answer from the daemon at '{self.path}': time is up")
+                raise TimeUp(
+                    f"cannot get an answer from the daemon at '{self.path}': time is up; "
+                    "it hangs, or waits for a recovery: see 'ctdbctl why recovery'"
+                )
             self._socket.settimeout(left)
             try:
                 data = self._socket.recv(1 << 20)

@@ -19,12 +19,10 @@ from ctdbpy.cli.ctdbctl.framework import fields, tables
 from ctdbpy.cli.ctdbctl.framework.access_changes import format_changes
 from ctdbpy.cli.ctdbctl.framework.remote import local_only_error
 from ctdbpy.client.authors import Author, local_user
-from ctdbpy.client.connection import Connection, TimeUp
+from ctdbpy.client.connection import Connection
 from ctdbpy.client.names import find_node, no_such_node, node_names
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.errors import ClientError
-from ctdbpy.wire.constants import RecoveryMode
-from ctdbpy.wire.controls import Control
 from ctdbpy.wire.text import format_json, printable_lines, with_node_names
 
 if TYPE_CHECKING:
@@ -37,8 +35,6 @@ _A = TypeVar("_A", bound=Answer)
 TIMEOUT_S: Final = 10.0
 #: The timeout of commands that change something.
 CHANGE_TIMEOUT_S: Final = 120.0
-#: After a timeout, the daemon gets this long to say whether a recovery is the cause.
-_EXPLAIN_TIMEOUT_S: Final = 1.0
 
 _COLOUR_CODE: Final = re.compile(r"(\x1b\[(?:[01]|3[123])m)")
 _COLOURS: Final = {"OK": "green", "yes": "green", "NORMAL": "green"}
@@ -108,20 +104,8 @@ class Session:
             try:
                 announce = None if self.as_json else self._warn
                 yield Cluster(connection, limit_s=CHANGE_TIMEOUT_S, progress=self.progress, announce=announce)
-            except TimeUp as error:
-                if not self._is_recovering():
-                    raise
-                raise TimeUp(f"{error}; the databases are frozen: see 'ctdbctl why recovery'") from None
             finally:
                 self.clear_progress()
-
-    def _is_recovering(self) -> bool:
-        """Ask by a new connection, because the old one may be in the middle of a packet."""
-        try:
-            with Connection(self.socket, timeout_s=_EXPLAIN_TIMEOUT_S) as connection:
-                return connection.control(Control.GET_RECMODE).status == RecoveryMode.ACTIVE
-        except ClientError:
-            return False
 
     def run(self, command: Callable[Concatenate[Cluster, _P], _A], *args: _P.args, **kwargs: _P.kwargs) -> _A:
         """Run a command of `ctdbpy.admin.commands`, here or through the API. Raises ClientError."""
