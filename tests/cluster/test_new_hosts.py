@@ -110,7 +110,8 @@ def test_a_node_whose_fence_fails_is_replaced_with_another_device():
         wait_served(bed)
         bed.add_users("later")
 
-        bed.stop_daemon("n3")
+        bed.ctl("node shutdown --yes", "n3")
+        lab.wait_for("n0", "ctdbctl node list | grep n2 | grep DISCONNECTED")
         bed.ctl(f"node replace n2 --yes {fence_option(timeout=33)}")
         for host in ("n0", "n1", "n3"):
             lab.shell(host, "grep 'timeout: 33' /etc/ctdbpy/cluster.yaml")
