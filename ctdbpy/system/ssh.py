@@ -39,6 +39,7 @@ _ADD_KEY: Final = (
     "root must be able to log in there without a password: add a public key of this host's root "
     "(~/.ssh/*.pub) to root's ~/.ssh/authorized_keys there"
 )
+_OLDER: Final = "its ctdbpy is older: install the same package there as here"
 #: Error messages of ssh or of the remote shell, each with its fix.
 _FIXES: Final = (
     ("Permission denied", _ADD_KEY),
@@ -48,7 +49,8 @@ _FIXES: Final = (
     ("timed out", "is the host on, and does its firewall let ssh through?"),
     ("No route to host", "is the host on, and is this its address?"),
     ("not found", "install the package ctdbpy there"),
-    ("No such command", "its ctdbpy is older: install the same package there as here"),
+    ("No such command", _OLDER),
+    ("No such option", _OLDER),
 )
 
 

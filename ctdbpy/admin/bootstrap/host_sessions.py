@@ -77,7 +77,7 @@ def _take(address: str) -> Session:
             return session
         session.close()
     host = Host.at(address)
-    return Session(host, host.ctdbctl("cluster", "host-steps"))
+    return Session(host, host.ctdbctl("cluster", "new-host", "--lines"))
 
 
 def _receive(session: Session) -> dict[str, Any]:

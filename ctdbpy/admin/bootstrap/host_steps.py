@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """The node actions that make a host a node, for `cluster init`, `node add`, `node replace` and a restore.
 
-No daemon runs there yet, so they arrive by ssh, as `cluster host-steps`. They write any file as root, so a
+No daemon runs there yet, so they arrive by ssh, as `cluster new-host`. They write any file as root, so a
 daemon must never offer them. Each is idempotent. The "unfinished" marker tells a later run that it may
 replace the files of an earlier one. `cluster force-quorum` sends its steps in the same way.
 """

@@ -20,7 +20,7 @@ from ctdbpy.system.ssh import extract_error
         ),
         ("bash: line 1: ctdbctl: command not found\n", "install the package ctdbpy there"),
         (
-            "Usage: ctdbctl cluster\n\nError: No such command 'host-steps'.\n",
+            "Usage: ctdbctl cluster new-host\n\nError: No such option '--lines'.\n",
             "install the same package there as here",
         ),
         ("something else\n", "something else"),

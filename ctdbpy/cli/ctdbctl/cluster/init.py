@@ -163,11 +163,12 @@ def init(session: Session, /, dry_run: bool, share: str | None, **presets: Any) 
     return _wait_and_report(session, setup, first_share)
 
 
-@cluster.command("host-steps", hidden=True)
-def host_steps() -> None:
-    """Do the steps of `cluster init`, `node add`, `node replace` or a restore on this host."""
-    for line in sys.stdin.buffer:
-        click.echo(host_sessions.answer(line, handle_request))
+@cluster.command("new-host", hidden=True)
+@click.option("--lines", is_flag=True, help="Answer a request for each line, until the input ends.")
+def new_host(lines: bool) -> None:
+    """Do a step of `cluster init`, `node add`, `node replace` or a restore on this host."""
+    for request in sys.stdin.buffer if lines else [sys.stdin.buffer.read()]:
+        click.echo(host_sessions.answer(request, handle_request))
 
 
 def _parse_share(session: Session, text: str) -> tuple[str, str]:

@@ -22,7 +22,7 @@ def logins(tmp_path, monkeypatch):
     file, login = tmp_path / "logins", tmp_path / "login"
     login.write_text(
         f"#!/bin/sh\necho $$ >>{file}; echo welcome; echo 42\n"
-        f"exec {sys.executable} -m ctdbpy.cli cluster host-steps\n"
+        f"exec {sys.executable} -m ctdbpy.cli cluster new-host --lines\n"
     )
     login.chmod(0o755)
     monkeypatch.setenv("ONNODE_SSH", str(login))
