@@ -11,6 +11,7 @@ import click
 import pytest
 
 from ctdbpy.cli.ctdbctl import program
+from ctdbpy.diagnosis.support_bundle import archive
 from tests.tidy import tree
 
 #: A command ends with its quote, its clause or its line.
@@ -65,6 +66,11 @@ def why_wrong(advice: str) -> str:
 )
 def test_the_check_knows_the_command_line(advice, reason):
     assert why_wrong(advice) == reason
+
+
+def test_each_command_of_a_support_bundle_exists():
+    queries = (*archive.FILE_QUERIES, *archive.DAEMON_QUERIES, *archive.NODE_QUERIES)
+    assert [query for query in queries if why_wrong(query)] == []
 
 
 def test_each_advised_command_exists():

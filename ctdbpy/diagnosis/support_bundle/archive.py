@@ -36,34 +36,34 @@ _SAMBA_LOG_DIR: Final = Path("/var/log/samba")
 _TIMEOUT_S: Final = 20.0
 
 #: Queries about the configuration files. They work without a daemon.
-_FILE_QUERIES: Final = ("node file", "config show", "config check")
+FILE_QUERIES: Final = ("node file", "config show", "config check")
 #: Queries to this node's daemon. If the first one fails, no daemon runs, and the others are left out.
-_DAEMON_QUERIES: Final = (
+DAEMON_QUERIES: Final = (
     "status",
     "why",
     "events",
     "node list",
     "cluster leader",
     "cluster lmasters",
-    "cluster lock",
+    "cluster lock-status",
     "cluster mode",
     "ip list",
     "ip interfaces",
     "db list",
-    "event list",
-    *(f"event status {event}" for event in ("startup", "monitor", "takeip", "releaseip", "ipreallocated")),
+    "script list",
+    *(f"script status {event}" for event in ("startup", "monitor", "takeip", "releaseip", "ipreallocated")),
     "config show --running",
 )
 #: Queries about every connected node, through this node's daemon.
-_NODE_QUERIES: Final = (
+NODE_QUERIES: Final = (
     "node uptime NODE",
     "node runstate NODE",
-    "node roles NODE",
+    "node role NODE",
     "node statistics NODE",
     "tunable list -n NODE",
     "why NODE",
 )
-#: Part of the error text of `event status` for an event that has never run. It counts as an answer.
+#: Part of the error text of `script status` for an event that has never run. It counts as an answer.
 _NEVER_RUN: Final = "it has never run"
 _SYSTEM_COMMANDS: Final = (
     "uname -a",
@@ -113,14 +113,14 @@ class _Bundle:
 
     def collect(self) -> None:
         """Add everything. `missing` lists what could not be collected."""
-        for query in _FILE_QUERIES:
+        for query in FILE_QUERIES:
             self._add_query(f"answers/{query.replace(' ', '-')}.json", query)
-        for query in _DAEMON_QUERIES:
+        for query in DAEMON_QUERIES:
             is_answered = self._add_query(f"answers/{query.replace(' ', '-')}.json", query)
-            if query == _DAEMON_QUERIES[0] and not is_answered:
+            if query == DAEMON_QUERIES[0] and not is_answered:
                 break
         for pnn in self._connected_nodes():
-            for query in _NODE_QUERIES:
+            for query in NODE_QUERIES:
                 name = query.partition(" NODE")[0].replace(" ", "-")
                 # Do not wait again for a node that did not answer.
                 if not self._add_query(f"nodes/{pnn}/{name}.json", query.replace("NODE", str(pnn))):

@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 
+from ctdbpy.diagnosis.logs.reader import follow_argv
 from ctdbpy.diagnosis.support_bundle.archive import MAX_SAMBA_LOGS, samba_logs
 from ctdbpy.diagnosis.support_bundle.masking import MASK, mask_data, mask_text
 from tests.unit.cli.conftest import Run
@@ -141,8 +142,8 @@ def test_a_bundle_holds_answers_configuration_and_log(daemon: Daemon, run: Run, 
     options = next(text for name, text in files.items() if name.endswith("script.options"))
     assert "CTDB_TEST_OTHER=seen" in options
     assert json.loads(files["about.json"])["host"]
-    assert "never run" in json.loads(files["answers/event-status-takeip.json"])["said"]
-    assert not [said for said in json.loads(files["about.json"])["absent"] if said.startswith("event ")]
+    assert "never run" in json.loads(files["answers/script-status-takeip.json"])["said"]
+    assert not [said for said in json.loads(files["about.json"])["absent"] if said.startswith("script ")]
     assert not [name for name, text in files.items() if SECRET in text]
 
 
@@ -179,9 +180,14 @@ def test_it_works_without_a_daemon_and_overwrites_no_file(run: Run, tmp_path: Pa
     assert os.path.getsize(bundle) == size
 
 
-@pytest.mark.parametrize("line", ["location = file:", "log level = none such"])
-def test_log_show_names_the_journal_if_it_finds_no_log(run: Run, tmp_path: Path, line: str) -> None:
-    (tmp_path / "ctdb.conf").write_text(f"[logging]\n{line}\n")
+@pytest.mark.parametrize("location", ["file:", "file:-"])
+def test_the_log_of_a_daemon_that_writes_to_standard_error_is_the_journal(location: str) -> None:
+    assert follow_argv(location, 5) == follow_argv("syslog", 5)
+    assert follow_argv(location, 5)[0] == "journalctl"
+
+
+def test_log_show_names_the_journal_if_it_finds_no_log(run: Run, tmp_path: Path) -> None:
+    (tmp_path / "ctdb.conf").write_text("[logging]\nlog level = none such\n")
     (tmp_path / "nodes").write_text("127.0.0.1\n")
     said = run("log", "show", CTDB_BASE=str(tmp_path), CTDB_TEST_MODE="yes")
     assert (said.returncode, "journalctl -u ctdbpyd" in said.stderr) == (1, True)
