@@ -203,9 +203,7 @@ STRUCTURES: dict[type[Structure], st.SearchStrategy[Any]] = {
     structures.Reasons: reasons,
     structures.RecBuffer: build(structures.RecBuffer, u32, tuples_of(rec_data)),
     structures.RecData: rec_data,
-    structures.CheckedFaults: build(
-        structures.CheckedFaults, u32, st.booleans(), st.text(max_size=20), st.text(max_size=20)
-    ),
+    structures.CheckedFaults: build(structures.CheckedFaults, u32, st.booleans(), text, text),
     structures.ServedConnections: build(structures.ServedConnections, u32, tuples_of(connection)),
     structures.ServerId: server_id,
     structures.SockAddr: sock_addr,

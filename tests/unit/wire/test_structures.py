@@ -125,6 +125,8 @@ def test_a_structure_cut_short_is_refused(kind: type[Structure], draw: st.DataOb
             continue  # the first release's form ends there
         if isinstance(value, FenceStates) and packed[:length] + bytes(4) == replace(value, times=()).pack():
             continue  # older releases send no times
+        if kind is ReasonReport and length >= len(ReasonReport(value.standing, value.events).pack()):
+            continue  # older releases send only the two lists
         with pytest.raises(ProtocolError):
             kind.unpack(packed[:length])
 
