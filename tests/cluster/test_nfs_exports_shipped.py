@@ -206,6 +206,8 @@ def test_acls_meet_an_export_only_on_a_server_that_gets_them_right_or_by_an_opti
     assert "--unsafe-acls" in bed.refusal(f"share grant plain {bed.user}")
     bed.ctl(f"export set {plain} --unsafe-acls")
     bed.ctl(f"share grant plain {bed.user}")
+    bed.add_users("leaver")
+    bed.ctl("share grant plain leaver")
     wait_for_status(bed, "nfs_acls_ignored" if release(bed) == 4 else "nfs_mode_ignored")
 
     bed.ctl(f"export set {plain} --no-unsafe-acls")
@@ -214,7 +216,7 @@ def test_acls_meet_an_export_only_on_a_server_that_gets_them_right_or_by_an_opti
     bed.ctl(f"export remove {plain} --yes")
     bed.ctl("apply /etc/nas.yaml")
     bed.ctl(f"share grant plain {bed.user} --read-only")
-    bed.ctl(f"share revoke plain {bed.user}")
+    bed.ctl("share revoke plain leaver")
     bed.ctl(f"export remove {plain} --yes")
 
 

@@ -489,7 +489,7 @@ def test_a_node_without_a_daemon_is_reached_another_way(make: Cluster, config: C
     give_cluster_file(first, addresses_of(first), "quorum: none\nservices: {all: {SITE_PASSWORD: x}}\n")
     first.start()
     assert (refused := config(first, "apply", "--yes")).returncode == 1
-    assert "no daemon answers on node 1; start it, reach the host with --via" in refused.stderr
+    assert "no daemon answers on node 1; start it, or reach the host with --via" in refused.stderr
     assert config(first, "apply", "--yes", "--skip-unreachable").returncode == 0
     # The file's path is the same on every host. Here it is changed to the other node's directory.
     via = f"env HOST={{address}} {second.base}/reach"

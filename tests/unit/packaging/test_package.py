@@ -199,7 +199,8 @@ def test_it_is_not_installed_while_the_other_daemon_runs(
         assert _status(package, system, "preinst", "install") == wanted
     # An upgrade also finds a unit of that name, but it is ours.
     systemctl.write_text("#!/bin/sh\nexit 0\n")
-    assert _status(package, system, "preinst", "upgrade", "0.1.0-1") == 0
+    assert _status(package, system, "preinst", "upgrade", "0.5.0-1") == 0
+    assert _status(package, system, "preinst", "upgrade", "0.3.0-1") == 1, "too old for a rolling upgrade"
 
 
 def test_a_disabled_script_stays_disabled_over_an_upgrade(package: Path, system: Path) -> None:
