@@ -63,6 +63,7 @@ from ctdbpy.core.inputs import (
     PendingFencesStored,
     PublicAddressesRead,
     QuorumConfigStored,
+    ScriptVerdicts,
     SpaceMeasured,
     Started,
     TimeElapsed,
@@ -240,6 +241,8 @@ class Harness:
         self.held: list[StartJob] = []
         #: The result of scripts by event name. Other events succeed.
         self.verdicts: dict[str, tuple[int, str]] = {}
+        #: The scripts that an event names if it fails.
+        self.failing_scripts: frozenset[str] = frozenset()
         #: What events that succeed report, beside the text of their verdict.
         self.conditions: tuple[Condition, ...] = ()
         #: Every event that was run. With `hold_events`, they do not end.
@@ -408,7 +411,7 @@ class Harness:
                 if not self.hold_events and name not in self.held_events:
                     ended = EventEnded(event_id, *self.verdicts.get(name, (0, "")))
                     if ended.status:
-                        return [ended]
+                        return [replace(ended, verdicts=ScriptVerdicts(failed=self.failing_scripts))]
                     return [replace(ended, text="", conditions=_reports(ended.text) + self.conditions)]
             case RunAction(request_id) if self.action_result is not None:
                 return [replace(self.action_result, request_id=request_id)]

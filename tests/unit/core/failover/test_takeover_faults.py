@@ -191,6 +191,7 @@ def poison(cluster, address, seconds, pnns=(0, 1, 2)):
     for _ in range(seconds):
         for pnn in pnns:
             node = cluster.nodes[pnn]
+            node.failing_scripts = frozenset({"90.site"})
             node.verdicts["monitor"] = (errno.ENOEXEC, "failed") if address in node.host.carried else (0, "")
         cluster.advance(1)
 
