@@ -139,13 +139,13 @@ MUTANTS = {
 }
 
 
-@pytest.mark.release
+@pytest.mark.long
 def test_the_case_of_the_mutants_passes_without_them(stage):
     run = play(stage, PLAIN)
     assert not run.complaints, run.report()
 
 
-@pytest.mark.release
+@pytest.mark.long
 @pytest.mark.parametrize("fault", MUTANTS)
 def test_each_checker_kills_a_mutant(stage, monkeypatch, fault):
     target, mutant, checkers = MUTANTS[fault]

@@ -105,6 +105,7 @@ def test_odd_shares_and_accounts_keep_their_clients(server):
     assert server.gets("docs", "docs") == "/cluster/docs"
 
 
+@pytest.mark.long
 def test_an_old_smb_conf_admits_no_removed_or_disabled_user(server):
     for name in ("gone", "off"):
         server.add_user(name)
@@ -120,6 +121,7 @@ def test_an_old_smb_conf_admits_no_removed_or_disabled_user(server):
     assert found == ["LOGON_FAILURE", "ACCOUNT_DISABLED", "/cluster/docs"]
 
 
+@pytest.mark.long
 def test_a_server_that_release_0_4_has_changed_is_repaired_and_can_go_back_to_it(server):
     def restart(tree):
         server.shell("ctdb shutdown")

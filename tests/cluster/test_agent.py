@@ -79,6 +79,7 @@ def test_scripts_work_by_hand(bed):
         assert bed.lab.shell("n0", line) == ""
 
 
+@pytest.mark.long
 def test_another_user_cannot_reach_the_agent(bed):
     program = f"import socket as s; c = s.socket(s.AF_UNIX, s.SOCK_SEQPACKET); c.connect('{HOME}/socket')"
     nobody = "setpriv --reuid nobody --regid nogroup --clear-groups"
@@ -116,6 +117,7 @@ def checks_skipped(bed, host):
         hook.unlink()
 
 
+@pytest.mark.long
 def test_a_new_agent_restarts_a_server_that_the_last_one_has_watched(bed):
     old = bed.lab.shell("n1", f"echo {AGENT}; kill -KILL {AGENT}").strip()
     bed.lab.wait_for("n1", f"test {AGENT} != {old} && {ANSWERS}")
@@ -125,6 +127,7 @@ def test_a_new_agent_restarts_a_server_that_the_last_one_has_watched(bed):
     assert "smbd has crashed" in bed.cluster.log("n1").read_text()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("signal", ["KILL", "STOP"])
 def test_mounts_are_guarded_without_an_agent(bed, signal):
     lab = bed.lab
@@ -135,6 +138,7 @@ def test_mounts_are_guarded_without_an_agent(bed, signal):
         lab.wait_for("n1", "pgrep -x ganesha.nfsd")
 
 
+@pytest.mark.long
 def test_a_node_whose_run_directory_is_full_applies_changes_and_guards_its_mounts(bed):
     lab = bed.lab
     # All hosts of the lab have their /run on one file system.

@@ -66,6 +66,7 @@ def test_changes_reach_a_node_that_was_away_and_outlast_a_restore_and_a_restart(
         assert changes(bed, "n0") == changes(bed, "n1") == known
 
 
+@pytest.mark.long
 def test_the_web_ui_and_a_watching_command_show_changes_as_they_come():
     with Bed(1, []) as bed:
         lab = bed.lab

@@ -112,7 +112,7 @@ def test_a_program_whose_lock_is_lost_cannot_write(stage: Stage) -> None:
     assert "Input/output error" in stage.log.read_text()
 
 
-@pytest.mark.release
+@pytest.mark.long
 @pytest.mark.timeout(600)
 def test_a_lock_is_reclaimed_when_the_lock_node_dies() -> None:
     with Bed(3, [], clients=2) as bed:

@@ -75,6 +75,7 @@ def test_a_node_whose_stat_waits_for_itself_is_evicted_without_a_crash_of_the_md
     assert "the MDS was restarted first" in logs and "waits for another client" not in logs
 
 
+@pytest.mark.long
 def test_a_driver_that_must_not_restart_the_mds_leaves_such_a_session_to_ceph():
     setting = "cephfs restart_mds=no"
     with Bed(StackSpec(3, "4.25", "cephfs"), [], init_options=["--storage-driver", setting]) as bed:
@@ -99,6 +100,7 @@ def test_a_driver_that_must_not_restart_the_mds_leaves_such_a_session_to_ceph():
         assert "the MDS was restarted first" not in logs()
 
 
+@pytest.mark.long
 def test_the_status_names_the_release_of_an_mds_that_an_eviction_can_crash(bed):
     release = json.loads(bed.lab.shell("ceph", "ceph daemon mds.a version"))["version"]
     words = f"an eviction can crash that of Ceph {release}"
@@ -106,6 +108,7 @@ def test_the_status_names_the_release_of_an_mds_that_an_eviction_can_crash(bed):
     assert bed.ctl("status --check", "n1").startswith("OK")
 
 
+@pytest.mark.long
 def test_the_lab_reports_a_crash_of_the_mds(bed):
     lose_node_during_stat(bed, "n0", "crash-getattr")
     sessions = json.loads(bed.lab.shell("ceph", "ceph daemon mds.a session ls"))
@@ -135,6 +138,7 @@ def is_private_work_stalled(lab, mount, name):
         lab.shell("n2", f"kill -CONT {client}")
 
 
+@pytest.mark.long
 def test_calls_that_wait_for_a_silent_node_stall_no_others_and_a_mount_with_few_threads_is_named(bed):
     lab = bed.lab
     assert "threads" not in bed.ctl("config check --local", "n1", check=False)

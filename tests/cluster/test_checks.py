@@ -79,7 +79,7 @@ def test_a_share_is_never_served_from_the_local_disk_and_comes_back_with_its_mou
     assert run_script(bed, "50.samba") == (0, "")
 
 
-@pytest.mark.release
+@pytest.mark.long
 @pytest.mark.parametrize("has_other_share", [False, pytest.param(True, marks=pytest.mark.long)])
 def test_no_client_writes_to_a_bind_mount_in_place_of_a_mount_of_fstab(bed: Bed, has_other_share) -> None:
     lab = bed.lab
@@ -181,7 +181,7 @@ def test_a_stalled_file_system_fails_no_check() -> None:
         assert not was_unhealthy(bed)
 
 
-@pytest.mark.release
+@pytest.mark.long
 def test_ganesha_closes_one_export_by_hand_also_at_its_start_and_after_a_reload(bed: Bed) -> None:
     exports = "".join(
         f"EXPORT {{ Export_Id = {number}; Path = /run/{name}; Pseudo = /{name}; Access_Type = RW;"

@@ -136,6 +136,7 @@ def test_the_lists_show_no_size_for_what_is_closed(bed):
     assert f"archive: cannot reach its directory: '{ARCHIVE}' is not mounted" in bed.ctl("share list")
 
 
+@pytest.mark.long
 def test_a_cluster_starts_without_a_share_and_still_moves_addresses_to_a_node_that_serves_more(bed):
     bed.on_all_nodes(bed.stop_daemon)
     everywhere(bed, f"umount -l {SCRATCH}; mount -o remount,bind,ro {ARCHIVE}")
@@ -159,6 +160,7 @@ def test_a_cluster_starts_without_a_share_and_still_moves_addresses_to_a_node_th
     bed.lab.wait_for(bed.host_of(portal), f"{luns} | grep lun2")
 
 
+@pytest.mark.long
 def test_an_nfs_client_moves_with_its_lock_from_the_only_node_that_lacks_its_export(bed):
     bed.wait_no_grace()
     (address,) = bed.holders()["n0"]
@@ -176,6 +178,7 @@ def test_an_nfs_client_moves_with_its_lock_from_the_only_node_that_lacks_its_exp
         mount.unmount()
 
 
+@pytest.mark.long
 def test_nodes_without_any_export_start_and_fail_over_their_other_shares(bed):
     bed.ctl(f"export remove {EXPORT} --yes")
     bed.on_all_nodes(bed.stop_daemon)
@@ -194,6 +197,7 @@ def test_nodes_without_any_export_start_and_fail_over_their_other_shares(bed):
     wait(bed, "all are served", lambda: admissions(bed) == {True})
 
 
+@pytest.mark.long
 def test_a_node_that_serves_nothing_takes_no_address_from_an_unhealthy_one():
     with Bed(2, ["smb"]) as bed:
         script = "/etc/ctdb/events/legacy/99.site.script"

@@ -31,7 +31,7 @@ from tests.cluster.installed import (
 )
 from tests.cluster.json_fields import lost_fields
 from tests.cluster.manual_hosts import PAGES, new_hosts, steps_for
-from tests.releases import PROMISED, RELEASE_0_3, RELEASE_0_4, build_release
+from tests.releases import LAST_RELEASE, RELEASE_0_3, RELEASE_0_4, build_release
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(3600)]
 
@@ -229,8 +229,9 @@ def go_back(node):
     node.wait_for("ctdb nodestatus all")
 
 
-@pytest.mark.release(large=True)
-@pytest.mark.parametrize("release", PROMISED)
+@pytest.mark.parametrize(
+    "release", [RELEASE_0_4, pytest.param(LAST_RELEASE, marks=pytest.mark.release(large=True))]
+)
 def test_a_release_with_shares_exports_a_lun_and_a_domain_is_upgraded_and_goes_back(release, tmp_path):
     old, new = build(build_release(release), tmp_path), build(ROOT, tmp_path)
     if old == new:

@@ -152,7 +152,7 @@ def test_levels_exit_codes_repairs_and_states_do_not_depend_on_words(observer: O
     observer.expect_page("ERROR MAINTENANCE UNKNOWN", "ERROR ERROR ERROR")
 
 
-@pytest.mark.release
+@pytest.mark.long
 def test_an_ordinary_join_is_never_an_error() -> None:
     """A member and the joining node ask for the verdict without a pause."""
     watch = """

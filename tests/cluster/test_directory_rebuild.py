@@ -65,7 +65,7 @@ def test_closing_an_own_file_needs_no_other_node_after_a_drain_a_join_and_a_loss
         assert "full rebuild of" not in cluster.log(leader).read_text()
 
 
-@pytest.mark.release
+@pytest.mark.long
 @pytest.mark.parametrize("cause", ["RecoverFullRebuild", "older release"])
 def test_full_rebuilds_lose_nothing_while_each_node_is_drained(cause):
     with Lab(nodes=3, clients=0) as lab:

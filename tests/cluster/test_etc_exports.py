@@ -39,7 +39,11 @@ WITH_ROOT = """
 """
 
 
-@pytest.fixture(scope="module", params=[2, StackSpec(1, NEWEST)], ids=["installed", "newest"])
+@pytest.fixture(
+    scope="module",
+    params=[2, pytest.param(StackSpec(1, NEWEST), marks=pytest.mark.long)],
+    ids=["installed", "newest"],
+)
 def shared_bed(request):
     with Bed(request.param, []) as bed:
         hosts = "\n".join(map(" ".join, CLIENTS.items()))
@@ -103,6 +107,7 @@ def test_nested_exports_and_all_spellings_of_clients_keep_their_meaning(bed):
     check(bed, table | {"/cluster/tree": {}, "/cluster/tree/in": {}})
 
 
+@pytest.mark.long
 def test_the_clients_of_an_nfsv4_root_keep_their_paths(bed):
     table = adopt(bed, WITH_ROOT)
     assert "/cluster/root/home: NFSv4 clients mount it as /home" in bed.ctl("export list")

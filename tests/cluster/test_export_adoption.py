@@ -79,6 +79,7 @@ def rights(bed):
     return found
 
 
+@pytest.mark.long
 def test_a_tree_below_the_id_0_is_adopted_but_for_an_export_that_goes_on_by_hand():
     with Bed(1, []) as bed:
         make_directories(bed, PSEUDO_PATHS)

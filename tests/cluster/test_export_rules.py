@@ -22,7 +22,7 @@ from tests.cluster.sambas import NEWEST, OLDEST
 pytestmark = [pytest.mark.release(large=True), pytest.mark.timeout(1800)]
 
 
-@pytest.fixture(scope="module", params=[OLDEST, NEWEST])
+@pytest.fixture(scope="module", params=[pytest.param(OLDEST, marks=pytest.mark.long), NEWEST])
 def bed(request):
     with Bed(StackSpec(2, request.param), []) as bed:
         bed.shell = lambda script: bed.lab.shell("n0", script)

@@ -67,6 +67,7 @@ def test_a_failback_waits_for_a_lock_and_comes_when_only_readers_are_left(bed, a
     assert "failback_waits" not in bed.ctl("status")
 
 
+@pytest.mark.long
 def test_a_lock_that_comes_after_the_first_check_keeps_the_address_and_its_connection(bed, address):
     host = bed.host_of(address)
     # This smbstatus answers late, so that the test can take a lock when the answer is already known.
@@ -86,6 +87,7 @@ def test_a_lock_that_comes_after_the_first_check_keeps_the_address_and_its_conne
     wait_for_failback(bed, address)
 
 
+@pytest.mark.long
 def test_a_lock_that_smbstatus_leaves_out_keeps_the_address(bed, address):
     """It does that if the file's record migrates meanwhile."""
     host = bed.host_of(address)
@@ -160,6 +162,7 @@ def test_linux_keeps_a_lock_that_only_it_knows_and_loses_no_write(bed, address):
         assert client.run("cat /mnt/smb/count").strip() == "1"
 
 
+@pytest.mark.long
 def test_durable_handles_carry_a_lock_through_a_move_only_after_share_continuous(bed, address):
     def reclaims_lock(name):
         with closing(HandleClient(address, "kept")) as client:

@@ -41,7 +41,7 @@ def test_only_the_grantee_gains_and_not_where_a_user_of_the_top_was_refused(coun
     assert counts["gains"] and counts["closed files"] and counts["commands"] > 2 * counts["refusals"]
 
 
-@pytest.mark.release
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("trees", "complaint"),
     [(partial(office_trees, range(3)), "is open"), (partial(random_trees, range(8)), "was refused")],

@@ -126,7 +126,7 @@ def test_a_folder_that_is_moved_behind_a_revoke_is_found(bed, undisturbed):
     assert bed.lab.shell("n1", "getfacl -Rp /cluster/calm | grep -c erik || true", timeout_s=300) == "0\n"
 
 
-@pytest.mark.release
+@pytest.mark.long
 def test_no_command_takes_the_bare_mount_point_for_the_share():
     with Bed(1, []) as bed:
         bed.add_users("erik", "nina", "olga")
@@ -158,7 +158,7 @@ def test_no_command_takes_the_bare_mount_point_for_the_share():
         ]
 
 
-@pytest.mark.release
+@pytest.mark.long
 def test_no_grant_reaches_the_folder_of_the_cluster_lock_and_a_deleted_one_comes_back():
     with Bed(2, []) as bed:
         bed.add_users("erik")

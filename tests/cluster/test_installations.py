@@ -85,6 +85,7 @@ def test_nodes_from_pip_and_from_the_rpm_serve_and_are_removed_without_a_trace(i
         lab.on_nodes("test -s /etc/ctdbpy/cluster.yaml; ls /var/lib/ctdb/persistent/passdb*")
 
 
+@pytest.mark.long
 def test_a_cluster_serves_with_firewalld_networkmanager_and_the_units_of_rhel(image):
     with booted.BootedLab(image, nodes=2) as lab:
         n0 = lab.nodes[0]

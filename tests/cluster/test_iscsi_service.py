@@ -149,7 +149,7 @@ def test_moving_one_address_does_not_disturb_another(bed: Bed, disks: Disks) -> 
     assert bystander.again == []
 
 
-@pytest.mark.release
+@pytest.mark.long
 def test_an_address_that_is_removed_and_put_back_costs_no_session(bed: Bed, disks: Disks) -> None:
     address = bed.addresses[0]
     host = disks.add(address)

@@ -73,7 +73,7 @@ def test_maintenance_lasts_through_a_crash_until_resume_has_seen_the_node_health
     assert "10.78.0.20" in site.lab.shell("n1", "ip -4 address show dev pub0")
 
 
-@pytest.mark.release
+@pytest.mark.long
 def test_a_restart_keeps_a_drain_without_a_reason_but_neither_a_stop_nor_the_drain_of_an_upgrade(site):
     def restart():
         site.cluster.stop("n1")
@@ -128,7 +128,7 @@ def test_maintenance_ends_however_the_node_returns(site):
     assert [site.view("n0", pnn) for pnn in (1, 2)] == [(0, None)] * 2
 
 
-@pytest.mark.release
+@pytest.mark.long
 def test_a_node_whose_disk_was_full_at_the_first_drain_serves_after_resume_and_a_reboot():
     with Lab(nodes=3, clients=0) as lab:
         lab.power_off("n2")

@@ -56,7 +56,7 @@ def test_a_reader_gets_nfs_with_the_server_of_the_backports() -> None:
             assert "NFSACL" not in node.run("ctdbctl config check").stdout
 
 
-@pytest.mark.release(large=True)
+@pytest.mark.long
 @pytest.mark.timeout(1800)
 def test_a_reader_gets_two_nodes_and_an_arbiter_and_one_node_serves_alone() -> None:
     page = PAGES[0]

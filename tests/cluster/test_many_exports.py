@@ -16,7 +16,7 @@ from ctdbpy.lab.bed import CLIENT_NETWORK, Bed
 from ctdbpy.lab.clients.nfs import MOUNTS, NfsHost
 from ctdbpy.lab.stack import StackSpec
 
-pytestmark = [pytest.mark.release, pytest.mark.timeout(1800)]
+pytestmark = [pytest.mark.long, pytest.mark.timeout(1800)]
 
 COUNT = 990
 LIMIT_S, FOLLOW_S = 600, 90
@@ -25,9 +25,7 @@ TOP = "/many"
 MOUNT = f"mount --bind /cluster/many {TOP}"
 
 
-@pytest.fixture(
-    params=[1, pytest.param(StackSpec(1, "4.25"), marks=pytest.mark.long)], ids=["installed", "newest"]
-)
+@pytest.fixture(params=[1, StackSpec(1, "4.25")], ids=["installed", "newest"])
 def bed(request):
     with Bed(request.param, []) as built:
         built.ctl(f"export add /cluster/first {CLIENT_NETWORK}")
@@ -72,7 +70,6 @@ def test_990_exports_are_added_changed_reopened_and_removed_and_no_health_check_
         apply(bed, 0, "", "--prune --yes")
 
 
-@pytest.mark.long
 def test_release_4_serves_100_exports_on_cephfs_and_more_are_refused_before_any_change():
     with Bed(StackSpec(1, "4.17", "cephfs"), []) as bed:
         bed.ctl(f"export add /cluster/first {CLIENT_NETWORK}")

@@ -21,7 +21,11 @@ OFF = "no multichannel"
 DEFAULTS = "/run/ctdb/smb-defaults.conf"
 
 
-@pytest.fixture(scope="module", params=[2, StackSpec(2, NEWEST, "shared")], ids=["machine", "newest"])
+@pytest.fixture(
+    scope="module",
+    params=[2, pytest.param(StackSpec(2, NEWEST, "shared"), marks=pytest.mark.long)],
+    ids=["machine", "newest"],
+)
 def bed(request):
     with Bed(request.param, ["smb"]) as built:
         built.wait_balanced()

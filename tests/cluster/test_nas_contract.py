@@ -117,7 +117,7 @@ def broken():
         yield bed
 
 
-@pytest.mark.release
+@pytest.mark.long
 def test_an_upgrade_takes_back_the_share_that_has_broken_samba(broken):
     broken.use("n0", ROOT)
     broken.restart_daemon("n0")

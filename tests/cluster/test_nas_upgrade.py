@@ -299,7 +299,6 @@ def test_linux_clients_keep_their_nfs_locks_through_the_upgrade_and_the_way_back
                 new_errors()
 
 
-@pytest.mark.release
 def test_nightly_backups_and_a_drain_without_a_reason_work_beside_release_0_4():
     with OldBed(RELEASE_0_4, 2, []) as bed:
         bed.change_release("n0", ROOT)

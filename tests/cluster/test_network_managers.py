@@ -132,6 +132,7 @@ def test_networkd_starts_and_reconfigures(lab):
             lab.wait_for(host, "! ip address | grep 10.81.0.1", timeout_s=30)
 
 
+@pytest.mark.long
 def test_ifupdown_restarts(lab, tmp_path):
     unpack(lab, "ifupdown", tmp_path)
     for host in lab.nodes:

@@ -58,6 +58,7 @@ def test_a_lost_node_is_replaced_at_another_address():
         bed.add_users("later")
 
 
+@pytest.mark.long
 def test_one_of_two_nodes_is_replaced_at_another_address():
     with Bed(2, [], spares=1) as bed:
         add_share(bed)
@@ -118,6 +119,7 @@ def test_a_node_whose_fence_fails_is_replaced_with_another_device():
         wait_served(bed)
 
 
+@pytest.mark.long
 def test_a_node_is_added_while_another_is_off():
     with Bed(3, [], spares=1) as bed:
         lab = bed.lab
@@ -168,6 +170,7 @@ def test_a_host_is_refused_for_all_that_it_lacks():
         wait_nfs(bed)
 
 
+@pytest.mark.long
 def test_a_node_that_serves_less_takes_no_address(tmp_path):
     with Bed(2, ["nfs"]) as bed:
         lab = bed.lab
@@ -197,6 +200,7 @@ def test_a_node_that_serves_less_takes_no_address(tmp_path):
         lab.shell("n0", "ctdb nodestatus all")
 
 
+@pytest.mark.long
 def test_a_restored_host_is_checked_and_sets_its_units_up():
     masks = "systemctl is-enabled rpc-statd-notify nfs-ganesha-lock | grep -c masked | grep 2"
     with Bed(1, ["nfs"], spares=1, booted=True) as bed:
@@ -217,6 +221,7 @@ def test_a_restored_host_is_checked_and_sets_its_units_up():
         lab.wait_for("n1", f"{masks} && ! systemctl is-enabled nfs-ganesha")
 
 
+@pytest.mark.long
 def test_the_status_names_a_wrong_clock_and_a_setting_that_waits_for_a_restart():
     with Bed(3, [], environ=clock.ENVIRON) as bed:
         lab = bed.lab

@@ -22,7 +22,11 @@ NAMES = f"""
     """
 
 
-@pytest.fixture(scope="module", params=[1, StackSpec(1, "4.25")], ids=["installed", "newest"])
+@pytest.fixture(
+    scope="module",
+    params=[1, pytest.param(StackSpec(1, "4.25"), marks=pytest.mark.long)],
+    ids=["installed", "newest"],
+)
 def shared_bed(request):
     with Bed(request.param, []) as bed:
         bed.lab.shell("n0", NAMES)

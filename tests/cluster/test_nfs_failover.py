@@ -69,9 +69,7 @@ def test_no_lock_is_lost_or_stolen_with_ganesha_on_glusterfs():
         lose_power(roles, check)
 
 
-@pytest.mark.parametrize(
-    ("release", "fs"), [pytest.param(15, "cephfs", marks=pytest.mark.release(large=True)), (4, "gluster")]
-)
+@pytest.mark.parametrize(("release", "fs"), [(15, "cephfs"), (4, "gluster")])
 def test_qualify_sees_the_locks_of_a_lost_node_become_free(release, fs):
     with Bed(StackSpec(3, GANESHAS[release], fs), ["nfs"], tunables=TUNABLES) as bed:
         (result,) = look(bed.lab, EXPORT, only=("locks.silent",), cut_off=2, nfs_export=EXPORT).results

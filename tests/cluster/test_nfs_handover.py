@@ -77,7 +77,7 @@ def cut_off(bed, mounts):
         bed.lab.shell("c0", "nft delete table ip outage")
 
 
-@pytest.mark.release
+@pytest.mark.long
 def test_a_lock_node_with_a_full_disk_grants_the_reclaims():
     with Bed(2, ["nfs"]) as bed, Lockers(bed, [3]) as lockers:
         old = lock_node(bed)
@@ -108,7 +108,7 @@ def test_locks_outlast_restarts_of_the_hosts_units_and_a_failover_to_a_full_disk
         assert bed.lab.shell(successor, "ls /var/lib/nfs/sm").strip()
 
 
-@pytest.mark.release
+@pytest.mark.long
 def test_an_nfsv3_lock_is_released_after_its_address_has_moved_to_the_lock_node_or_away():
     with Bed(3, ["nfs"]) as bed, NfsHost(bed.lab) as one, NfsHost(bed.lab) as two:
         bed.wait_no_grace()

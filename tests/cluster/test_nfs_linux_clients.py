@@ -137,10 +137,10 @@ def go_through(event, bed, lockers):
     [
         pytest.param(power_loss_and_failback, marks=pytest.mark.release(large=True)),
         drain,
-        pytest.param(ip_move, marks=pytest.mark.release(large=True)),
+        ip_move,
         ban,
         daemon_stop,
-        pytest.param(daemon_restart, marks=pytest.mark.release(large=True)),
+        daemon_restart,
         daemon_kill,
         server_kill,
         power_cut_of_all,

@@ -20,7 +20,7 @@ from ctdbpy.lab.stack import StackSpec
 from tests.cluster.nfs_failover import lock_node_of
 from tests.cluster.people import wait_for_status
 
-pytestmark = [pytest.mark.release(large=True), pytest.mark.timeout(1200)]
+pytestmark = [pytest.mark.long, pytest.mark.timeout(1200)]
 
 #: The name of a share of the export's directory.
 SMB = "both"

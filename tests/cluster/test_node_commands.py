@@ -145,7 +145,7 @@ def test_in_a_domain_one_command_adds_a_node_and_one_replaces_a_node_while_clien
         check_blocks(n0, blocks)
 
 
-@pytest.mark.release
+@pytest.mark.long
 def test_nodes_that_are_lost_for_good_are_removed():
     with Lab(nodes=5, clients=0) as lab:
         cluster = Cluster(

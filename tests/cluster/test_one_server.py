@@ -37,7 +37,9 @@ MEMBER = f"""
 """
 
 
-@pytest.mark.parametrize("prefix", ["", f"{domain.WORKGROUP}\\"], ids=["local", "member"])
+@pytest.mark.parametrize(
+    "prefix", ["", pytest.param(f"{domain.WORKGROUP}\\", marks=pytest.mark.long)], ids=["local", "member"]
+)
 def test_a_server_keeps_its_users_and_their_rights(prefix):
     def rights(address):
         script = f"smbclient //{address}/payroll -c 'get list /dev/null; put /etc/hostname list' 2>&1 -U"

@@ -75,6 +75,7 @@ def readable(bed):
     ]
 
 
+@pytest.mark.long
 def test_the_folders_that_release_0_4_has_opened_are_named_until_they_are_closed_or_confirmed(bed):
     grant = [sys.executable, "-c", GRANT_0_4, str(build_release(RELEASE_0_4))]
     bed.lab.shell("n0", TREE)

@@ -14,7 +14,7 @@ from tests.cluster.api_server import spawn_api
 from tests.cluster.page import page_of, row
 from tests.cluster.people import by_smb
 
-pytestmark = [pytest.mark.release, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.long, pytest.mark.timeout(900)]
 
 MARKUP = "<img src=x>"
 WRITE_CELL = '#access [data-key="erik SMB"] [data-title=Write]'

@@ -188,7 +188,6 @@ def mount_with_default_threads(bed, host):
     bed.wait_balanced()
 
 
-@pytest.mark.release(large=True)
 def test_a_pause_of_all_osds_costs_the_busiest_node_nothing_but_its_own_fault_is_cured(ceph_bed):
     def append(client, name, *, flushes):
         handle, size = write(client, name), 1

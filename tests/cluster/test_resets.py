@@ -97,7 +97,7 @@ def test_a_client_is_reset_although_the_successor_dies_during_the_hand_over(bed)
     assert not watcher.wait_for_end()
 
 
-@pytest.mark.release
+@pytest.mark.long
 def test_a_node_that_takes_its_own_address_after_a_power_loss_resets_its_earlier_clients(bed):
     leave_all_addresses_to(bed, "n2")
     watcher = Watcher(bed, bed.addresses[0])
@@ -106,7 +106,7 @@ def test_a_node_that_takes_its_own_address_after_a_power_loss_resets_its_earlier
     assert watcher.wait_for_end()
 
 
-@pytest.mark.release
+@pytest.mark.long
 def test_a_client_that_was_cut_off_during_the_failover_is_reset_afterwards(bed):
     (address,) = bed.holders()["n2"]
     watcher = Watcher(bed, address)

@@ -30,6 +30,7 @@ def check_that_risks_follow(bed):
             assert [each["node"] for each in shown(bed, host)] == [pnn], host
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("release", PROMISED)
 def test_risks_and_mutes_reach_nodes_of_both_releases(release):
     with OldBed(release, 2, []) as bed:

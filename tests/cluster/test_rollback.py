@@ -186,7 +186,6 @@ def test_a_daemon_does_not_start_with_its_hosts_own_address_as_a_public_one(clus
     wait_as_before(cluster)
 
 
-@pytest.mark.release
 def test_the_repetition_of_a_killed_command_is_not_rolled_back():
     with Lab(nodes=2, clients=0) as lab:
         cluster = Cluster(lab, "ctdbpy", cluster_file=True, secure=True, patient=True)

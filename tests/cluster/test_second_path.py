@@ -120,7 +120,6 @@ def test_a_new_cluster_serves_nfs_locks_without_its_private_switch():
         assert generations(bed.cluster) == before
 
 
-@pytest.mark.release
 def test_the_second_path_works_although_networkd_removes_the_private_addresses():
     with Bed(3, ["nfs"], booted=True) as bed:
         lab = bed.lab

@@ -100,6 +100,7 @@ def test_only_nina_has_the_folder_of_readme_until_after_the_package_is_gone(samb
         host.wait_for("ctdbctl status --check")
 
 
+@pytest.mark.long
 def test_a_private_folder_follows_its_grants_and_an_open_one_says_that_it_is_open():
     with fresh_host() as lab:
         (host,) = lab.nodes
@@ -119,6 +120,7 @@ def test_a_private_folder_follows_its_grants_and_an_open_one_says_that_it_is_ope
             assert (rights(lab, "nina", share), rights(lab, "paul", share)) == ("", "rw")
 
 
+@pytest.mark.long
 def test_a_server_goes_on_without_the_address_in_its_file():
     with fresh_host() as lab:
         (host,) = lab.nodes
@@ -135,6 +137,7 @@ def test_a_server_goes_on_without_the_address_in_its_file():
         assert host.private in host.shell("ctdbctl node list") and rights(lab, "nina", "docs") == "rw"
 
 
+@pytest.mark.long
 def test_a_firewall_has_to_admit_only_the_ports_that_a_single_server_uses():
     with fresh_host() as lab:
         (host,) = lab.nodes

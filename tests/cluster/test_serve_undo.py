@@ -64,8 +64,9 @@ def kill_at(host, command, condition, then=""):
     host.shell(f"{command} >&2 & until {condition}; do kill -0 $!; sleep 0.01; done; kill -9 $!\n{then}")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("step", STEPS)
-@pytest.mark.parametrize("crash", ["", pytest.param(CRASH, marks=pytest.mark.long)], ids=["alone", "daemon"])
+@pytest.mark.parametrize("crash", ["", CRASH], ids=["alone", "daemon"])
 def test_one_undo_follows_a_serve_that_was_killed(lab, step, crash):
     (host,) = lab.nodes
     kill_at(host, SERVE, STEPS[step], crash)
@@ -108,6 +109,7 @@ def test_an_absent_disk_never_costs_the_other_shares(lab):
     assert rights(lab, "olga", "old") == "rw" and is_standalone(host)
 
 
+@pytest.mark.long
 def test_serve_makes_no_folder_on_an_absent_disk_that_fstab_does_not_know(lab):
     (host,) = lab.nodes
     host.shell("mkdir /mnt/pool; printf '[pool]\\npath = /mnt/pool/data\\n' >>/etc/samba/smb.conf")
@@ -115,6 +117,7 @@ def test_serve_makes_no_folder_on_an_absent_disk_that_fstab_does_not_know(lab):
     assert host.shell("ls -A /mnt/pool") == ""
 
 
+@pytest.mark.long
 def test_serve_closes_only_the_share_of_an_absent_disk_until_that_is_mounted(lab):
     (host,) = lab.nodes
 
@@ -155,6 +158,7 @@ def test_undo_closes_the_web_ui_also_after_a_boot(lab):
     assert not is_open()
 
 
+@pytest.mark.long
 def test_committed_changes_count_although_the_node_hangs_and_undo_is_killed(lab):
     (host,) = lab.nodes
     host.shell(f"{SERVE}; ctdbctl share add gone /srv/gone")
@@ -184,6 +188,7 @@ def test_committed_changes_count_although_the_node_hangs_and_undo_is_killed(lab)
     host.wait_for("ctdbctl status --check")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "damage",
     [
@@ -206,6 +211,7 @@ def test_undo_needs_neither_the_daemon_nor_sound_files(lab, damage):
     assert [rights(lab, name, "old") for name in ("olga", "nina")] == ["rw", ""]
 
 
+@pytest.mark.long
 def test_the_package_stays_and_serves_if_samba_cannot_get_its_databases(lab):
     (host,) = lab.nodes
     obstacle = "/var/lib/samba/registry.tdb.new"
@@ -225,6 +231,7 @@ def test_the_package_stays_and_serves_if_samba_cannot_get_its_databases(lab):
     assert "Disk|old" in lab.client.shell(f"smbclient -NgL {host.public}")
 
 
+@pytest.mark.long
 def test_users_that_undo_setup_has_left_behind_are_given_back_and_later_removals_last():
     with fresh_host() as lab:
         (host,) = lab.nodes
@@ -238,6 +245,7 @@ def test_users_that_undo_setup_has_left_behind_are_given_back_and_later_removals
         assert "sales" not in host.shell("id nina")
 
 
+@pytest.mark.long
 def test_a_server_that_ctdbctl_has_joined_to_a_domain_stays_its_member():
     user = f"{domain.WORKGROUP}/{USER}"
     with booted.BootedLab(booted.image(NEWEST), 1, domain=True, ssh=False) as lab:

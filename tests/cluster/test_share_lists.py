@@ -166,6 +166,7 @@ def test_an_initiator_gets_the_other_disks_of_a_target_only_on_request_and_can_b
     assert "last initiator" in bed.refusal(f"lun revoke {target} {MAIL} --yes")
 
 
+@pytest.mark.long
 def test_the_commands_for_users_work_with_ldapsam_or_fail():
     with Bed(2, []) as bed:
         lab = bed.lab

@@ -192,6 +192,7 @@ def test_a_promoted_site_removes_the_lost_main_site():
         stage.shows("n0", "ERROR: node 0 was removed from the cluster")
 
 
+@pytest.mark.long
 def test_renumbered_hosts_keep_their_databases_and_wait_for_the_one_that_served_last():
     with Lab(nodes=4, clients=0) as lab:
         stage = Stage(lab, members=3)

@@ -80,6 +80,7 @@ def test_the_samples_have_the_known_traffic_and_survive_the_loss_of_a_node():
         assert ask(bed, "usage")["samples"][: len(found["samples"])] == found["samples"]
 
 
+@pytest.mark.long
 def test_status_and_share_show_name_the_clients_of_all_nodes_also_while_the_storage_hangs():
     with Bed(3, ["smb"], can_stall=True) as bed, ExitStack() as cleanup:
         options = "--option 'max connections=9' --option 'preexec=/bin/true s3cret'"

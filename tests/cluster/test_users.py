@@ -190,6 +190,7 @@ def test_neither_a_grant_nor_guests_open_what_is_closed(bed):
     assert not can_write(bed, "firm", "owner", ["late/file"])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("share", "mode", "options"),
     [
@@ -219,6 +220,7 @@ def test_a_later_grant_reaches_what_earlier_grantees_have_made(bed, share, mode,
     assert can_write(bed, share, "colleague", ["owner.txt", "owner/owner.txt"]) == ["owner.txt"]
 
 
+@pytest.mark.long
 def test_on_overlayfs_a_grant_reaches_the_files_of_all_layers_but_no_other_mount():
     script = """
         mkdir /cluster/lower /cluster/upper /cluster/both; cd /cluster
