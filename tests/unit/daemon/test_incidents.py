@@ -14,7 +14,8 @@ from tests.unit.daemon.conftest import Cluster, Daemon, wait_until
 def _recoveries(daemon: Daemon) -> dict[str, list[str]]:
     """By incident: the line that reports the end of the recovery."""
     found: dict[str, list[str]] = {}
-    for line in daemon.log_path.read_text().splitlines():
+    *lines, _unfinished = daemon.log_path.read_text().split("\n")
+    for line in lines:
         said = json.loads(line)
         if said["text"].startswith("recovery mode NORMAL"):
             found.setdefault(said["incident"], []).append(said["text"])
