@@ -11,6 +11,10 @@ def fields(data, path=""):
     """The paths of a JSON document, each with the type of its value."""
     yield path, "number" if type(data) in (int, float) else type(data).__name__
     if isinstance(data, dict):
+        if data.get("code") and data.get("facts"):
+            # Each code has facts of its own, and two runs need not have the same findings.
+            yield from fields(data["facts"], f"{path}.facts of {data['code']}[]")
+            data = data | {"facts": {}}
         for key, value in data.items():
             yield from fields(value, f"{path}.{re.sub(r'^[0-9.]+$', 'N', key)}")
     elif isinstance(data, list):
