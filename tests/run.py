@@ -124,8 +124,8 @@ def plan(request: Request, cores: int) -> list[Stage]:
             )
     elif request.tier is RELEASE:
         small = f"not ({_LARGE} or {_ALONE})"
-        stages.append(Stage("labs", 2 * cores, labs, (*RELEASE.options, "-m", small)))
-        stages.append(Stage("large", cores, labs, (*RELEASE.options, "-m", _LARGE)))
+        stages.append(Stage("labs", 2 * cores, labs, (*RELEASE.options, "-m", small, *_SLOW_FIRST)))
+        stages.append(Stage("large", cores, labs, (*RELEASE.options, "-m", _LARGE, *_SLOW_FIRST)))
         stages.append(Stage("alone", 0, labs, (*RELEASE.options, "-m", _ALONE)))
     else:
         # Some labs have several emulated guests. With less than two cores, even ctdbd fails to start there.

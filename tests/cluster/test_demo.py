@@ -43,7 +43,7 @@ def test_the_demo_runs_to_its_end() -> None:
         assert f"ctdbctl {step}" in told
 
 
-@pytest.mark.release
+@pytest.mark.long
 @pytest.mark.timeout(900)
 def test_a_write_that_the_storage_drops_fails_the_demo() -> None:
     name = f"demo-{os.getpid()}"

@@ -57,7 +57,7 @@ def wait_serving(lab, addresses):
         lab.client.wait_for(f"smbclient //{address}/team -N -c 'get kept -' | grep content")
 
 
-@pytest.mark.parametrize("flavour", ["ctdbpy", "debian"])
+@pytest.mark.parametrize("flavour", ["ctdbpy", pytest.param("debian", marks=pytest.mark.long)])
 def test_a_role_sets_a_cluster_up_runs_again_and_stops_it(flavour):
     with booted.BootedLab(booted.image("4.25", flavour), ssh=False) as lab:
         first = lab.nodes[0]

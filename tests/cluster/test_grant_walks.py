@@ -102,6 +102,7 @@ def test_a_walk_outlives_its_command_and_holds_up_no_other(bed, undisturbed):
     assert permissions(bed, "killed") == undisturbed
 
 
+@pytest.mark.long
 def test_another_node_ends_the_walk_of_one_that_loses_power(bed, undisturbed):
     add_tree(bed, "cut")
     command = begin_grant(bed, "cut", "n2")

@@ -148,6 +148,7 @@ def test_ifupdown_restarts(lab, tmp_path):
                 lab.shell(host, f"{UNPACKED} ifup {options}")
 
 
+@pytest.mark.long
 def test_networkmanager_reapplies_and_reconnects(lab, tmp_path):
     unpack(lab, "network-manager", tmp_path)
     lab.path("n0", "/tmp/nm.conf").write_text(NETWORK_MANAGER_CONF)

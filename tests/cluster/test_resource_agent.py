@@ -123,7 +123,7 @@ def commits(lab: Lab, host: str, text: str) -> None:
     assert lab.run(host, ["ctdb", "pfetch", "kept.tdb", "key"], timeout_s=LIMIT_S).stdout == f"{text}\n"
 
 
-@pytest.mark.release
+@pytest.mark.long
 @pytest.mark.parametrize("lab", [3], indirect=True)
 def test_nodes_change_from_a_majority_to_the_lock_one_by_one_and_the_last_one_serves(lab: Lab) -> None:
     # An earlier release has a majority under the agent.
