@@ -493,7 +493,7 @@ class Components:
         state.emit(NotifyServiceManager("shutting down", False))
         self.flag_reasons.announce_shutdown(reason)
         self.election.step_down("it shuts down")
-        for name in ("init", "setup", "startup"):
+        for name in ("init", "setup", "startup", "catchup"):
             # These events only bring the node up. Shutting down must not wait for them.
             self.events.stop(name)
         self.runner.spawn("shut down", self._shut_down(reason))

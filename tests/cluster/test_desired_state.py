@@ -14,7 +14,7 @@ import pytest
 import yaml
 
 from ctdbpy.lab import wait_until
-from ctdbpy.lab.bed import Bed
+from ctdbpy.lab.bed import CLIENT_NETWORK, Bed
 from ctdbpy.lab.services import PASSWORD
 from ctdbpy.servers.smb.smb_conf import SambaConfiguration
 from tests.cluster.initiators import INITIATOR, Initiator, target_of
@@ -108,6 +108,20 @@ class TestOnOneCluster:
             assert initiator.ask("login").startswith("in") and initiator.ask("read 0 8 one") == "done"
             assert initiator.ask("lun 2").startswith("failed")
         assert lab.path("n0", "/cluster/disks/two").read_bytes().startswith(b"two")
+
+
+@pytest.mark.long
+def test_a_drained_node_catches_up_with_the_first_export_and_the_first_lun():
+    with Bed(2, []) as bed:
+        bed.ctl("node drain 1 --yes")
+        bed.ctl(f"export add /cluster/first {CLIENT_NETWORK}")
+        bed.ctl(f"lun add {TARGET} /cluster/disks/one --size 4MiB --initiator {INITIATOR} --address {PORTAL}")
+        bed.ctl("node resume 1 --wait")
+        assert "serves all the same" not in bed.cluster.log("n1").read_text()
+        assert nfs_exports(bed, "n1") == {"/cluster/first"}
+        bed.ctl(f"ip move {PORTAL} 1")
+        with closing(Initiator(bed.lab, PORTAL)) as initiator:
+            assert initiator.ask("login").startswith("in") and initiator.ask("write 0 8 one") == "done"
 
 
 @pytest.mark.long

@@ -41,8 +41,10 @@ log = logging.getLogger("ctdbpy.daemon")
 COMPONENT: Final = "legacy"
 MONITOR: Final = "monitor"
 OUT_OF_SERVICE: Final = "outofservice"
+#: It runs beside the other events, because it waits for some: for those that load LUNs and start scripts.
+CATCH_UP: Final = "catchup"
 #: Only scripts that contain the name of such an event take part in it. Those for ctdbd do not expect it.
-_OPT_IN_EVENTS: Final = (OUT_OF_SERVICE, "inservice", "catchup")
+_OPT_IN_EVENTS: Final = (OUT_OF_SERVICE, "inservice", CATCH_UP)
 
 #: Last results are kept for this many events of a component: tools can run events of any name.
 RESULTS_MAX: Final = 100
@@ -178,29 +180,31 @@ class EventRunner:
         """
         run = EventRun(request, done)
         component = self._component(request.component)
-        running = component.running
+        queue = component.queue_of(request.event)
+        running = queue.running
         skip_if_busy = request.event == MONITOR and not request.queue_if_busy
         if running is not None and running.request.event != MONITOR and skip_if_busy:
             run.finish(EventOutcome(errno.ECANCELED, f"event '{running.request.event}' is running"))
-        elif len(component.waiting) >= WAITING_MAX:
+        elif len(queue.waiting) >= WAITING_MAX:
             run.finish(EventOutcome(errno.EBUSY, f"{WAITING_MAX} events are waiting"))
         else:
-            component.waiting.append(run)
+            queue.waiting.append(run)
             if running is not None and running.request.event == MONITOR and not running.is_starting:
-                self._cancel(component, running, f"event '{request.event}' is to run")
-            self._run_next(component)
+                self._cancel(queue, running, f"event '{request.event}' is to run")
+            self._run_next(component, queue)
         return run
 
     def stop(self, run: EventRun) -> None:
         """Cancel an event, whether it runs or waits. A new script's `startup` still runs to completion."""
         component = self._component(run.request.component)
+        queue = component.queue_of(run.request.event)
         if run.is_starting:
             run.finish(EventOutcome(errno.ECANCELED, "it was stopped"))
-        elif component.running is run:
-            self._cancel(component, run, "it was stopped")
-            self._run_next(component)
-        elif run in component.waiting:
-            component.waiting.remove(run)
+        elif queue.running is run:
+            self._cancel(queue, run, "it was stopped")
+            self._run_next(component, queue)
+        elif run in queue.waiting:
+            queue.waiting.remove(run)
             run.finish(EventOutcome(errno.ECANCELED, "it was stopped"))
 
     def last_run(self, component: str, event: str) -> LastEventRun | int:
@@ -268,21 +272,22 @@ class EventRunner:
         is_name = component not in ("", ".", "..") and "/" not in component
         return is_name and (self._directory / component).is_dir()
 
-    def _run_next(self, component: _Component) -> None:
-        if component.running is None and component.waiting:
-            run = component.running = component.waiting.popleft()
+    def _run_next(self, component: _Component, queue: _Queue) -> None:
+        if queue.running is None and queue.waiting:
+            run = queue.running = queue.waiting.popleft()
             if run.request.event == MONITOR and run.request.component == COMPONENT:
                 run.is_starting = run.request.queue_if_busy
             run.task = self._spawn(f"event {run.request.event}", self._execute(component, run))
 
-    def _cancel(self, component: _Component, run: EventRun, reason: str) -> None:
+    def _cancel(self, queue: _Queue, run: EventRun, reason: str) -> None:
         assert run.task is not None
         run.task.cancel()
-        component.running = None
+        queue.running = None
         run.finish(EventOutcome(errno.ECANCELED, f"event '{run.request.event}' was cancelled: {reason}"))
 
     async def _execute(self, component: _Component, run: EventRun) -> None:
         request = run.request
+        queue = component.queue_of(request.event)
         options = self._options if request.component == COMPONENT else {}
         scripts_run = ScriptsRun(self._children, self._script_environ, options, request.on_busy)
         watch = (
@@ -297,8 +302,8 @@ class EventRunner:
             if request.component == COMPONENT:
                 scripts = await self._select_scripts(component, run, scripts)
             if run.outcome is not None:
-                component.running = None
-                self._run_next(component)
+                queue.running = None
+                self._run_next(component, queue)
                 return
             summary = await scripts_run.run(
                 scripts,
@@ -335,9 +340,9 @@ class EventRunner:
                 self._spawn(f"end hung event {request.event}", self._terminate_hung(request.event, child))
             for result in scripts_run.results:
                 self._log_output(result, request.event)
-        component.running = None
+        queue.running = None
         run.finish(outcome)
-        self._run_next(component)
+        self._run_next(component, queue)
 
     async def _select_scripts(
         self, component: _Component, run: EventRun, scripts: tuple[Script, ...]
@@ -349,7 +354,7 @@ class EventRunner:
             for script in new:
                 await self._start_script(component, script, run.request.timeout_s)
             run.is_starting = False
-            if component.waiting:
+            if component.queue_of(event).waiting:
                 run.finish(
                     EventOutcome(errno.ECANCELED, f"event '{event}' was cancelled: other events are waiting")
                 )
@@ -440,15 +445,26 @@ def script_environment(
     return {"CTDB_BASE": str(base), **environ, **own}
 
 
+@dataclass(slots=True)
+class _Queue:
+    """Events that run one at a time."""
+
+    running: EventRun | None = None
+    waiting: deque[EventRun] = field(default_factory=deque)
+
+
 class _Component:
     """One directory of scripts: its events and their results."""
 
     def __init__(self) -> None:
-        self.running: EventRun | None = None
-        self.waiting: deque[EventRun] = deque()
+        self._queue = _Queue()
+        self._catch_up_queue = _Queue()
         self.results: dict[str, LastEventRun] = {}
         self.starts = StartupTracker()
         self._missing: set[str] = set()
+
+    def queue_of(self, event: str) -> _Queue:
+        return self._catch_up_queue if event == CATCH_UP else self._queue
 
     def warn_of_missing(self, scripts: tuple[Script, ...]) -> None:
         """Warn once about each script that is a link to a file that does not exist."""

@@ -127,6 +127,19 @@ def test_an_event_without_scripts_succeeds(tmp_path: Path) -> None:
     at(tmp_path, body)
 
 
+@pytest.mark.parametrize("needed", ["ipreallocated", "monitor"])
+def test_catchup_can_wait_for_another_event(tmp_path, needed):
+    gate = fifo(tmp_path / "gate")
+    script(tmp_path, "10.both.script", f"case $1 in catchup) read line <{gate} ;; *) echo >{gate} ;; esac")
+
+    async def body(place):
+        _run, caught_up = place.begin(place.order("catchup"))
+        assert (await place.run(needed)).status == 0
+        assert (await caught_up).status == 0
+
+    at(tmp_path, body)
+
+
 def test_a_check_goes_on_beyond_a_known_failure_and_ends_at_a_new_one(tmp_path):
     for name, text in (("10.known", "false"), ("20.good", ""), ("30.new", "false"), ("40.last", "")):
         script(tmp_path, f"{name}.script", text)
