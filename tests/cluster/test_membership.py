@@ -161,6 +161,7 @@ def test_a_leader_cut_off_from_two_stops_and_comes_back(begin: Begin) -> None:
     began_ns = time.monotonic_ns()
     scene.lab.cut(lost, "all", manner="silent")
     scene.wait_said("suspended until the next recovery", lost)
+    scene.wait_said("recovery done", *stay)
     stopped = scene.run.count(lost)
     scene.run.wait_for_changes(_WORK, *stay)
     assert scene.run.count(lost) == stopped, "a node alone serves nobody"
