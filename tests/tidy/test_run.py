@@ -41,9 +41,11 @@ def test_only_a_run_without_a_choice_is_whole():
 
 
 def test_the_large_labs_of_the_release_tier_run_after_the_others():
+    small = "not (release(large=True) or release(alone=True))"
+    order = ("--slow-first", "--no-loadscope-reorder")
     assert stages("--release cluster") == [
-        ("labs", ["tests/cluster"], ("--release", "-m", "not (release(large=True) or release(alone=True))")),
-        ("large", ["tests/cluster"], ("--release", "-m", "release(large=True)")),
+        ("labs", ["tests/cluster"], ("--release", "-m", small, *order)),
+        ("large", ["tests/cluster"], ("--release", "-m", "release(large=True)", *order)),
         ("alone", ["tests/cluster"], ("--release", "-m", "release(alone=True)")),
     ]
 
