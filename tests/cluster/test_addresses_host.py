@@ -620,7 +620,8 @@ def test_with_reset_first_clients_are_reset_before_their_address_is_silent(stage
     page_fd, shortened = syscalls.memfd_create("lease"), os.eventfd(0)
     os.ftruncate(page_fd, mmap.PAGESIZE)
     with mmap.mmap(page_fd, mmap.PAGESIZE) as page:
-        socket.send_fds(holder.ours, [b"lease 10000000\nreset_first 1\n"], [page_fd, shortened])
+        # The resets have 30 ms, so the helper needs the priority that the daemon gives it.
+        socket.send_fds(holder.ours, [b"lease 10000000\nreset_first 1\npriority\n"], [page_fd, shortened])
         os.close(page_fd)
         holder.take(IPV4, 24)
         client, _port = stage.connect(server, IPV4)
