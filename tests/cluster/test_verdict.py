@@ -166,7 +166,10 @@ class Observer:
 
 
 def headline(verdict):
-    return (verdict["findings"] or [verdict])[0]["text"]
+    """The first finding. A failback leaves clients that never rest forwarded, which is no news."""
+    return next((each for each in verdict["findings"] if each["code"] != "clients_forwarded"), verdict)[
+        "text"
+    ]
 
 
 def complaint(bed, clients):
