@@ -52,7 +52,8 @@ def test_one_node_makes_each_backup_old_ones_go_and_the_status_shows_failures():
 
         lab.shell("n2", f"echo another >{KEY}")
         begin_a_night(bed)
-        wait_for_warning(bed, "nodes 0, 1, 2: .*the nightly backup lacks .*node 2")
+        # Any node may make the backup, and names those whose key is not its own.
+        wait_for_warning(bed, "nodes 0, 1, 2: .*backup lacks .*differs on node (2|0.*differs on node 1)")
         (partial,) = set(backups(bed)) - {mine, second}
         assert partial.endswith(".partial.tar.gz")
 
