@@ -19,9 +19,9 @@ pytestmark = [pytest.mark.release, pytest.mark.timeout(900)]
 GRANT_0_4 = """
 import os, pwd, sys
 sys.path.insert(0, sys.argv[1])
-from ctdbpy.servers.storage.acls import Access, Account
-from ctdbpy.servers.storage.shared_directory import MountedDirectory
-from ctdbpy.servers.storage.tree_permissions import TreeChange
+from ctdbpy.services.storage.acls import Access, Account
+from ctdbpy.services.storage.shared_directory import MountedDirectory
+from ctdbpy.services.storage.tree_permissions import TreeChange
 uid = pwd.getpwnam(sys.argv[2]).pw_uid
 top = MountedDirectory(os.open("/cluster/firm", os.O_DIRECTORY))
 list(TreeChange(Account(False, uid, f"S-1-22-1-{uid}"), Access.MODIFY).walk(top))
@@ -29,9 +29,9 @@ list(TreeChange(Account(False, uid, f"S-1-22-1-{uid}"), Access.MODIFY).walk(top)
 GRANT_0_5 = """
 import os, pwd, sys
 sys.path.insert(0, sys.argv[1])
-from ctdbpy.nas.access.tree_permissions import TreeChange, walk
-from ctdbpy.servers.storage.acls import Access, Account
-from ctdbpy.servers.storage.shared_directory import MountedDirectory
+from ctdbpy.services.access.tree_permissions import TreeChange, walk
+from ctdbpy.services.storage.acls import Access, Account
+from ctdbpy.services.storage.shared_directory import MountedDirectory
 uid = pwd.getpwnam(sys.argv[2]).pw_uid
 top = MountedDirectory(os.open("/cluster/firm", os.O_DIRECTORY))
 list(walk(top, TreeChange(Account(False, uid, f"S-1-22-1-{uid}"), Access.MODIFY), writes=True))
