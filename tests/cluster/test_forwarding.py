@@ -91,7 +91,8 @@ def test_forwarded_connections_stay_in_the_tickle_lists_of_all_nodes_until_they_
     move.forward()
     later = move.connect()
     ports = [f":{each.port} " for each in (move.holder, later)]
-    move.lab.shell(move.forwarder, "ctdb event run 30 legacy monitor")
+    # The last events of the move cancel a check.
+    move.lab.wait_for(move.forwarder, "ctdb event run 30 legacy monitor")
     for node in move.bed.nodes:
         assert all(port in tickles(move, node) for port in ports)
 
