@@ -113,7 +113,7 @@ def test_the_advice_of_a_lone_survivor_works_without_the_other_node():
         cluster.tool("n1", "pstore", "kept.tdb", "who", "forced")
 
 
-@pytest.mark.release(large=True)
+@pytest.mark.long
 @pytest.mark.timeout(1800)
 def test_a_running_cluster_gets_an_arbiter_upgrades_it_and_returns_to_its_lock(tmp_path):
     package = build(ROOT, tmp_path)

@@ -143,7 +143,7 @@ def assign_ids(bed: Bed, number: int) -> dict[str, list[int]]:
     return ids
 
 
-@pytest.mark.release
+@pytest.mark.long
 @pytest.mark.timeout(900)
 def test_no_restore_gives_out_an_id_twice() -> None:
     def restore() -> None:

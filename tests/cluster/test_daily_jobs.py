@@ -22,7 +22,7 @@ from tests.cluster.api_server import unix
 from tests.cluster.sambas import NEWEST
 from tests.cluster.transparent import address_of
 
-pytestmark = [pytest.mark.release(large=True), pytest.mark.timeout(1800)]
+pytestmark = [pytest.mark.long, pytest.mark.timeout(1800)]
 
 PASSPHRASE = "correct horse battery"
 NEW_ADDRESS = "10.78.0.219"

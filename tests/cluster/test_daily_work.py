@@ -22,7 +22,7 @@ from tests.cluster.sambas import NEWEST
 from tests.cluster.smb_sessions import open_file_in, writing
 from tests.cluster.webhooks import webhook
 
-pytestmark = [pytest.mark.release(large=True), pytest.mark.timeout(1800)]
+pytestmark = [pytest.mark.long, pytest.mark.timeout(1800)]
 
 LIMIT_S, TOKEN = 240, "t0ken"
 #: aiosmtpd's own program, which delivers to a Maildir.
@@ -35,7 +35,6 @@ def bed():
         yield bed
 
 
-@pytest.mark.long
 def test_in_a_browser_a_new_user_gets_a_share_with_files_and_is_the_busiest(bed):
     def open_file(user):
         return open_file_in(bed.lab.network("c0"), bed.addresses[0], "plans", user)
@@ -141,7 +140,6 @@ def test_each_receiver_hears_once_of_each_beginning_and_each_end(bed, tmp_path):
         assert not any(TOKEN in each for each in (*shown, *titles, *logs))
 
 
-@pytest.mark.long
 def test_thousands_of_users_are_applied_and_too_many_are_refused(bed):
     def apply(count):
         users = "".join(f"- {{name: u{number}, groups: [audit]}}\n" for number in range(count))

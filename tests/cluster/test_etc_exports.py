@@ -87,6 +87,7 @@ def server_pid(bed):
     return bed.lab.shell("n0", f"cat {GANESHA_PID_FILE}")
 
 
+@pytest.mark.long
 def test_nested_exports_and_all_spellings_of_clients_keep_their_meaning(bed):
     table = adopt(bed, NESTED)
     with NfsHost(bed.lab, address="10.78.0.71") as host:

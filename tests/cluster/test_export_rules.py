@@ -73,6 +73,7 @@ def test_a_user_that_the_nodes_do_not_know_keeps_the_groups_of_her_client(bed):
         mount.write(mount.open("theirs", create=False), 0, b"x")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("version", [3, 4])
 def test_the_locks_of_a_dead_client_are_freed_and_no_others(bed, version):
     said = check_dead_client(bed.lab, bed.shell, bed.addresses, "/cluster/rules", version)

@@ -78,6 +78,7 @@ def undisturbed(bed):
     return permissions(bed, "calm")
 
 
+@pytest.mark.long
 def test_a_walk_outlives_its_command_and_holds_up_no_other(bed, undisturbed):
     add_tree(bed, "killed")
     command = begin_grant(bed, "killed", "n0")

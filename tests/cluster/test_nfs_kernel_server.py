@@ -50,7 +50,7 @@ def test_the_first_export_has_only_nfsv3_and_demands_a_privileged_port(lab, shel
 @pytest.mark.parametrize(
     "fault",
     [
-        pytest.param("rpc.nfsd 0; rpc.nfsd 8", id="a restart by another program"),
+        pytest.param("rpc.nfsd 0; rpc.nfsd 8", id="a restart by another program", marks=pytest.mark.long),
         pytest.param("kill -KILL $(ctdb getpid)", id="a killed daemon"),
     ],
 )

@@ -16,7 +16,7 @@ from ctdbpy.lab.clients import smb
 from ctdbpy.lab.services import PASSWORD, USER
 from tests.cluster.webhooks import webhook
 
-pytestmark = [pytest.mark.release, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.long, pytest.mark.timeout(900)]
 
 TARGET, LIMIT_S = "iqn.2026-11.test.lab:disks", 90
 
