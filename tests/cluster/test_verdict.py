@@ -167,9 +167,8 @@ class Observer:
 
 def headline(verdict):
     """The first finding. A failback leaves clients that never rest forwarded, which is no news."""
-    return next((each for each in verdict["findings"] if each["code"] != "clients_forwarded"), verdict)[
-        "text"
-    ]
+    findings = [each for each in verdict["findings"] if each["code"] != "clients_forwarded"]
+    return (findings or [verdict])[0]["text"]
 
 
 def complaint(bed, clients):
