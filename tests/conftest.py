@@ -80,7 +80,7 @@ def _still_stopping(_signum: int, _frame: FrameType | None) -> None:
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--ci", action="store_true", help="also what .ci/run adds to the gate")
-    parser.addoption("--release", action="store_true", help="also every feature once, and the promises")
+    parser.addoption("--release", action="store_true", help="also most features once, and the promises")
     parser.addoption(
         "--long", action="store_true", help="also slow tests, all seeds, random examples, live ctdbd"
     )
