@@ -55,6 +55,7 @@ def without_agents(bed, signal):
         bed.on_all_nodes(lambda host: bed.lab.shell(host, "rm /tmp/held"))
 
 
+@pytest.mark.long
 def test_an_idle_node_starts_no_interpreter(bed):
     lab = bed.lab
     last_script = lab.path("n1", "/etc/ctdb/events/legacy/99.count.script")

@@ -101,7 +101,6 @@ class Monitoring:
         return said
 
 
-@pytest.mark.release
 def test_only_an_outage_is_critical_and_planned_maintenance_fires_nothing(tmp_path):
     # The second path would hide the cut.
     with Bed(3, [], init_options=["--no-second-path"]) as bed:

@@ -84,7 +84,7 @@ def stage():
         yield stage
 
 
-@pytest.mark.release
+@pytest.mark.long
 def test_a_drained_node_follows_the_grants_and_is_resumed_through_its_own_api(stage):
     names = stage.browser_ca["valid_for"]
     assert {"n2", f"{ADDRESS}/32"} < set(names) and not {"localhost", "127.0.0.1/32"} & set(names)

@@ -10,7 +10,7 @@ import pytest
 from ctdbpy.lab.bed import Bed
 from tests.cluster.smb_sessions import serves, session_kept, status, wait
 
-pytestmark = [pytest.mark.release, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.long, pytest.mark.timeout(600)]
 
 
 def test_a_paused_cluster_moves_nothing_for_a_dead_port_fails_over_a_power_loss_and_resumes():

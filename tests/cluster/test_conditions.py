@@ -98,7 +98,7 @@ class Observer:
         wait_until(f"the page shows {nodes}; {shares}", is_shown, timeout_s=LIMIT_S, pause_s=0.5)
 
 
-@pytest.fixture(params=["nonsense", pytest.param("words", marks=pytest.mark.long)])
+@pytest.fixture(params=["nonsense", "words"])
 def observer(request: pytest.FixtureRequest) -> Iterator[Observer]:
     is_nonsense = request.param == "nonsense"
     # Each step waits for a health check.
@@ -112,7 +112,7 @@ def observer(request: pytest.FixtureRequest) -> Iterator[Observer]:
             yield Observer(bed, page, is_nonsense=is_nonsense)
 
 
-@pytest.mark.release
+@pytest.mark.long
 def test_levels_exit_codes_repairs_and_states_do_not_depend_on_words(observer: Observer) -> None:
     lab = observer.bed.lab
     observer.expect(0, [], "OK OK OK", "OK OK OK")

@@ -10,7 +10,7 @@ import pytest
 
 from ctdbpy.lab.stack import booted
 
-pytestmark = [pytest.mark.release, pytest.mark.timeout(1200)]
+pytestmark = [pytest.mark.long, pytest.mark.timeout(1200)]
 
 SPARE = "192.0.2.99"
 TUNABLES = {
@@ -57,7 +57,7 @@ def wait_serving(lab, addresses):
         lab.client.wait_for(f"smbclient //{address}/team -N -c 'get kept -' | grep content")
 
 
-@pytest.mark.parametrize("flavour", ["ctdbpy", pytest.param("debian", marks=pytest.mark.long)])
+@pytest.mark.parametrize("flavour", ["ctdbpy", "debian"])
 def test_a_role_sets_a_cluster_up_runs_again_and_stops_it(flavour):
     with booted.BootedLab(booted.image("4.25", flavour), ssh=False) as lab:
         first = lab.nodes[0]

@@ -16,7 +16,7 @@ from tests.releases import RELEASE_0_5
 
 pytestmark = [pytest.mark.release(large=True), pytest.mark.timeout(1800)]
 SHORT_LIVES = [
-    pytest.param(2, "split lose_node replace_elsewhere restore", id="lock"),
+    pytest.param(2, "split lose_node replace_elsewhere restore", id="lock", marks=pytest.mark.long),
     pytest.param(1, "power_off remove_absent_node power_on add_removed_host restore", id="arbiter"),
 ]
 ON_CEPHFS = Options(samba="4.25", fs="cephfs")

@@ -287,7 +287,6 @@ def test_nodes_go_back_by_themselves_if_the_host_of_the_command_loses_power(lab)
         lab.reset(lab.nodes[0])
 
 
-@pytest.mark.release(large=True)
 def test_a_migration_keeps_the_domain_membership_and_outlives_its_terminal(lab):
     kept = f"""
         net ads testjoin; net getdomainsid; net conf list; id -u '{domain.WORKGROUP}\\{USER}'

@@ -151,6 +151,7 @@ def wait_nfs(bed):
         bed.lab.wait_for("c0", f"timeout 20 nfs-ls 'nfs://{address}{EXPORT}?uid={UID}'")
 
 
+@pytest.mark.long
 def test_a_host_is_refused_for_all_that_it_lacks():
     with Bed(2, ["nfs", "iscsi"], spares=1) as bed:
         lab = bed.lab

@@ -14,7 +14,7 @@ from tests.cluster.nfs_failover import lock_node_of
 ADDRESSES = ("fd00:78::200", "fd00:78::201")
 
 
-@pytest.mark.release(large=True)
+@pytest.mark.long
 @pytest.mark.timeout(1800)
 def test_locks_by_ipv6_are_forwarded_and_outlive_the_lock_node():
     with (

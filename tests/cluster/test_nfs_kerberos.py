@@ -115,7 +115,6 @@ def test_an_export_has_a_quota_and_snapshots(bed):
         assert int(bed.lab.shell("n0", read_quota)) == mib << 20
 
 
-@pytest.mark.release
 def test_the_keytab_follows_a_new_machine_password_without_a_health_check():
     with Bed(StackSpec(2, NEWEST, domain=True), ["nfs"]) as bed:
         bed.ctl(f"export set {EXPORT} --sec krb5p")

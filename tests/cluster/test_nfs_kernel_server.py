@@ -47,10 +47,11 @@ def test_the_first_export_has_only_nfsv3_and_demands_a_privileged_port(lab, shel
             MOUNTS[3](host, ADDRESS, EXPORT, caller=Caller(is_privileged=False)).open("own")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "fault",
     [
-        pytest.param("rpc.nfsd 0; rpc.nfsd 8", id="a restart by another program", marks=pytest.mark.long),
+        pytest.param("rpc.nfsd 0; rpc.nfsd 8", id="a restart by another program"),
         pytest.param("kill -KILL $(ctdb getpid)", id="a killed daemon"),
     ],
 )

@@ -9,7 +9,7 @@ from ctdbpy.lab import wait_until
 from ctdbpy.lab.bed import Bed
 from tests.cluster.nightly import DIRECTORY, KEY, backups, check_backup, prepare, wait_for_warning
 
-pytestmark = [pytest.mark.release, pytest.mark.timeout(1200)]
+pytestmark = [pytest.mark.long, pytest.mark.timeout(1200)]
 
 
 def begin_a_night(bed):

@@ -10,7 +10,7 @@ from ctdbpy.lab.stack import booted, domain
 from tests.cluster import manual
 from tests.cluster.sambas import NEWEST
 
-pytestmark = [pytest.mark.release(large=True), pytest.mark.timeout(2400)]
+pytestmark = [pytest.mark.long, pytest.mark.timeout(2400)]
 
 PEOPLE = ("keeper", "reader", "outsider")
 #: The reader is kept from writing only by the share's own ACL, and the outsider from reading.
@@ -37,9 +37,7 @@ MEMBER = f"""
 """
 
 
-@pytest.mark.parametrize(
-    "prefix", ["", pytest.param(f"{domain.WORKGROUP}\\", marks=pytest.mark.long)], ids=["local", "member"]
-)
+@pytest.mark.parametrize("prefix", ["", f"{domain.WORKGROUP}\\"], ids=["local", "member"])
 def test_a_server_keeps_its_users_and_their_rights(prefix):
     def rights(address):
         script = f"smbclient //{address}/payroll -c 'get list /dev/null; put /etc/hostname list' 2>&1 -U"

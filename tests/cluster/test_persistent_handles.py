@@ -106,7 +106,7 @@ def survive(bed, host, fault, count):
 # -- tests ---------------------------------------------------------------------------------------
 
 
-@pytest.mark.release
+@pytest.mark.long
 def test_after_one_command_open_files_survive_a_power_loss_and_closed_ones_stay_closed():
     with smb_bed() as bed:
         assert "50.samba" not in bed.lab.shell("n0", "ctdbctl config check 2>&1 || true")

@@ -68,7 +68,7 @@ def test_after_a_restart_of_all_daemons_clients_are_reset_when_they_can_connect_
     assert were_served == [True] or len(watchers) > 1
 
 
-@pytest.mark.release
+@pytest.mark.long
 def test_clients_are_reset_although_all_daemons_stay_away(bed):
     watchers = [Watcher(bed, address) for address in bed.addresses]
     bed.on_all_nodes(bed.stop_daemon)

@@ -13,7 +13,6 @@ from ctdbpy.lab.stack import Stack, StackSpec
 from tests.cluster.storage_writers import (
     LIMIT_S,
     NO_TIMEOUTS,
-    SPECS,
     keep_writing,
     releases,
     stack_with_driver,
@@ -23,8 +22,7 @@ from tests.cluster.storage_writers import (
 pytestmark = [pytest.mark.long, pytest.mark.timeout(3600)]
 
 
-@pytest.mark.release(large=True)
-@pytest.mark.parametrize("fs", SPECS)
+@pytest.mark.parametrize("fs", [pytest.param("cephfs", marks=pytest.mark.release(large=True)), "gluster"])
 def test_a_node_is_released_when_it_loses_power_but_not_when_its_daemon_ends(fs):
     with stack_with_driver(fs) as stack:
         lab, cluster = stack.lab, stack.cluster

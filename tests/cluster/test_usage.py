@@ -14,7 +14,7 @@ from ctdbpy.lab.bed import EXPORT, UID, Bed
 from ctdbpy.lab.clients.smb import SmbConnection
 from ctdbpy.lab.services import PASSWORD
 
-pytestmark = [pytest.mark.release, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.long, pytest.mark.timeout(900)]
 
 MIB = 1 << 20
 LIMIT_S = 240
@@ -80,7 +80,6 @@ def test_the_samples_have_the_known_traffic_and_survive_the_loss_of_a_node():
         assert ask(bed, "usage")["samples"][: len(found["samples"])] == found["samples"]
 
 
-@pytest.mark.long
 def test_status_and_share_show_name_the_clients_of_all_nodes_also_while_the_storage_hangs():
     with Bed(3, ["smb"], can_stall=True) as bed, ExitStack() as cleanup:
         options = "--option 'max connections=9' --option 'preexec=/bin/true s3cret'"

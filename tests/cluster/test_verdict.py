@@ -190,10 +190,7 @@ def events(bed, host):
 # The crash comes last, because its warning stays for ten minutes.
 @pytest.mark.parametrize(
     "fault",
-    [
-        pytest.param(fault, marks=[pytest.mark.release] if fault.name == "power" else [])
-        for fault in sorted(FAULTS, key=lambda fault: fault.name == "smbd")
-    ],
+    sorted(FAULTS, key=lambda fault: fault.name == "smbd"),
     ids=lambda fault: fault.key.removesuffix(":0"),
 )
 def test_the_verdict_agrees_with_the_clients_and_names_the_cause(bed, fault, tmp_path):

@@ -37,7 +37,6 @@ def lab() -> Iterator[Lab]:
         yield lab
 
 
-@pytest.mark.release(large=True)
 def test_a_machine_whose_daemon_hangs_is_reset_before_the_others_go_on(lab: Lab, timeouts) -> None:
     cluster = Cluster(lab, "ctdbpy", cluster_lock=False, members=2)
     cluster.configure()

@@ -187,7 +187,6 @@ def test_a_deleted_file_comes_back_and_the_cluster_keeps_one_series_of_snapshots
     assert "snapshots stay" in bed.ctl("share set past --snapshots off")
 
 
-@pytest.mark.release(large=True)
 def test_a_full_quota_gives_disk_full_and_shows_in_the_status(bed):
     bed.ctl("share add small /cluster/small --quota 20M")
     bed.lab.shell("c0", "head -c 1M /dev/zero >/tmp/block")

@@ -28,7 +28,7 @@ def assert_told_of_move(client, address):
     assert notice.address == address
 
 
-@pytest.mark.release
+@pytest.mark.long
 def test_a_drain_moves_a_client_first_and_a_power_loss_is_announced():
     with smb_bed() as bed, ThreadPoolExecutor(1) as pool:
         with client_of(bed, "n0") as holder, registered(bed, holder.address) as client:
