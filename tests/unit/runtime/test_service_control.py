@@ -61,7 +61,8 @@ class Stub:
         program = home / name
         program.write_text(_PROGRAM.format(python=sys.executable, home=home), encoding="ascii")
         program.chmod(0o755)
-        background = f"setsid {program} </dev/null >/dev/null 2>&1 & read -r line <{home}/said"
+        # Read to the end, or the next reader could see the end of "ready" in place of its own line.
+        background = f"setsid {program} </dev/null >/dev/null 2>&1 & cat {home}/said >/dev/null"
         self.daemon = Daemon(("stub", "stubd"), ("sh", "-c", background), name, home / "pid")
 
     def said(self) -> str:
