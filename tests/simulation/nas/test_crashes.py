@@ -89,6 +89,10 @@ def test_nodes_that_boot_with_a_broken_configuration_take_the_share_back():
         assert play("a share breaks Samba", run.blackout, step)
 
 
+def test_nodes_that_boot_with_an_export_that_their_servers_refuse_take_it_back():
+    assert play("an export is refused", run.blackout, 2)
+
+
 def test_a_share_does_not_rely_on_another_one_to_create_its_directory():
     assert play("two shares get one directory", run.unmount, 2)
 

@@ -77,11 +77,13 @@ class ExportKind(Kind):
         gone = run.gone(Export)
         # An export that the server has refused is neither due nor gone while it is rolled back.
         refused = _load(run, has_changed=bool(due or gone or run.document.under_way(Export)))
-        for export in due:
-            if export.path in refused:
+        # A node that boots records a proposed export before its server can refuse it.
+        proposed = run.document.proposed()
+        for export in run.document.values(Export):
+            if export.path in refused and (export.key in proposed or not run.is_applied(export)):
                 run.refused[export.key] = refused[export.path]
-            else:
-                _finish(run, export)
+        for export in run.accepted(due):
+            _finish(run, export)
         for export in gone:
             if export.path in refused:
                 raise CheckError(f"cannot remove {export}: {refused[export.path]}")
