@@ -88,4 +88,8 @@ def _copied_entries(folder: Permissions, smb: Mapping[str, str] | None) -> dict[
     acl = PosixAcl.of(file.access)
     own = PosixAcl.of(folder.access).named
     limit = acl.limit | EXECUTE if acl.limit & READ else acl.limit
-    return {trustee: bits & limit for trustee, bits in acl.named.items() if trustee in own}
+    copied = {trustee: bits & limit for trustee, bits in acl.named.items() if trustee in own}
+    if file_settings.parse(smb).inherits_acls:
+        # No mask hides the execute bit on new files then, and NFS servers let a user read a program.
+        return {trustee: bits if bits & READ else bits & ~EXECUTE for trustee, bits in copied.items()}
+    return copied

@@ -121,6 +121,8 @@ def apply(change: TreeChange, file: Permissions, context: Context) -> FileChange
     needs_hash = stored.has_hash and not file_settings.parse(change.smb).ignores_system_acls
     # An interrupted change has left the hash of its result.
     if not needs_hash or file_settings.has_valid_hash(stored, file) or stored.digest == result.after.digest:
+        if stored.passed_on and result.after.default and not file.default:
+            _require_inheritance(change.smb)
         return result
 
     result = edit(has_valid_acl=False)
@@ -128,6 +130,19 @@ def apply(change: TreeChange, file: Permissions, context: Context) -> FileChange
         # Usually a chmod has ended such an ACL. But smbd may still accept it by its other hash.
         raise ValueError("it may get lost; change the permissions in Explorer")
     return result
+
+
+def _require_inheritance(smb: Mapping[str, str]) -> None:
+    """Raise ValueError if a first default ACL could keep smbd from passing a folder's Windows ACL on.
+
+    Once it has given a new file away, smbd sets the ACL only if POSIX lets the creator write to that file.
+    """
+    settings = file_settings.parse(smb)
+    gives_away = settings.inherits_owner and not settings.inherits_windows_owner
+    if gives_away and settings.has_acl_xattr and not settings.ignores_system_acls:
+        raise ValueError(
+            "with 'inherit owner = unix only', new files would not get it; change the permissions in Explorer"
+        )
 
 
 def verdict_note(

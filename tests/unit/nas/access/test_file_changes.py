@@ -15,7 +15,7 @@ from ctdbpy.nas.access.model.decisions import Right, Verdict
 from ctdbpy.nas.access.model.file_changes import Context, TreeChange
 from ctdbpy.nas.access.model.permissions import NfsChecks, Permissions
 from ctdbpy.nas.access.model.posix_acl import PosixAcl
-from ctdbpy.nas.access.model.windows_acl import WindowsAcl, unix_sid
+from ctdbpy.nas.access.model.windows_acl import ALLOW, PASSED_ON, Ace, WindowsAcl, unix_sid
 from ctdbpy.servers.storage.acls import Access, Account, Trustee
 from tests.drawn_permissions import MEMBERS, TRUSTEES, credentials, draw_file, draw_parameters
 
@@ -83,6 +83,24 @@ def check_drawn_change(seed):
 def test_others_keep_their_rights_and_gain_none_on_later_files(count):
     for seed in range(count):
         check_drawn_change(seed)
+
+
+def test_an_entry_that_only_passes_a_folder_reads_no_later_file():
+    smb = SHIPPED | {"inherit acls": "yes"}
+    before = folder(0o777).with_access(PosixAcl(7, 7, 7, {NINA: 1}, 7).entries)
+    after = changed(before, GUEST, Access.MODIFY, smb)
+    file = new_files.create(after, credentials(2001), smb, is_directory=False)
+    assert not rights(file, [credentials(NINA.id)], smb)
+
+
+def test_a_grant_is_refused_where_it_would_end_the_inheritance_of_a_windows_acl():
+    before, writer = folder(0o777), unix_sid(Trustee(False, 2001))
+    aces = [Ace(ALLOW, PASSED_ON, Access.MODIFY, writer)]
+    windows = WindowsAcl.of_entries(writer, unix_sid(SALES), aces, before.digest).pack()
+    with pytest.raises(ValueError, match="new files would not get it"):
+        changed(
+            replace(before, windows=windows), NINA, Access.READ, WITH_ACLS | {"inherit owner": "unix only"}
+        )
 
 
 @pytest.mark.parametrize("smb", [{}, SHIPPED, WITH_ACLS, {"create mask": "0660", "directory mask": "0770"}])
