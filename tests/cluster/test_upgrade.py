@@ -365,7 +365,8 @@ class Mixed:
         self.cluster.stop(host)
         self.commits.wait_for_commits(*self._others(host))
         self._start(host, release)
-        self.lab.wait_for(host, "ctdb runstate RUNNING")
+        # A drain of 0.4 ends with the restart. After a later one, the node waits for its first recovery.
+        self.lab.wait_for(host, "ctdb runstate FIRST_RECOVERY STARTUP RUNNING")
         self._control(host, "node", "resume", "--wait")
         self.wait_all_well()
 
