@@ -68,6 +68,7 @@ def test_a_crash_loop_makes_the_node_unhealthy_only_after_the_last_restart(bed: 
     assert not was_unhealthy(bed)
     service.kill()
     wait_logged(bed, "no restart is left (CTDB_SERVICE_RESTARTS=3)")
+    wait_logged(bed, "OK -> UNHEALTHY")
     assert (service.pid(), service.is_healthy()) == ("", False)
 
 
@@ -122,6 +123,7 @@ def test_a_service_that_cannot_start_makes_the_node_unhealthy(bed: Bed) -> None:
     service.kill()
     wait_logged(bed, "smbd has crashed, and its restart failed: cannot run 'smbd -D'")
     wait_logged(bed, "no restart is left")
+    wait_logged(bed, "OK -> UNHEALTHY")
     assert not service.is_healthy()
 
 
