@@ -149,6 +149,8 @@ class FileSystem:
     async def open(self, node: Node, who: User, wanted: int, *, truncates: bool = False) -> OpenFile:
         """Open with these rights. After ESTALE, the kernel looks the name up again and retries."""
         state, may_write = self.state, bool(wanted & MODIFY)
+        if wanted != MODIFY:
+            self._unseen.note_open(node)
         if may_write and not node.draft and not node.successor:
             node.is_live = bool(node.opens)
             await self._writes.flush(node)

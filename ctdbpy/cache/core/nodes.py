@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from ctdbpy.cache.core.model import Attr, Content, File, NewFile, Row, User, Version
+from ctdbpy.cache.core.model import Attr, Content, File, Name, NewFile, Row, User, Version
 from ctdbpy.core.procedures import Semaphore
 
 
@@ -111,6 +111,7 @@ class Node:
     samples: Sequence[tuple[int, bytes]] = ()  # the first and last bytes that the kernel has got
     read_s: float = 0
     last_read: LastRead | None = None
+    opened_as: Name | None = None  # until it is read, or this host changes that name
     successor: Node | None = None
     snapshots: Sequence[Node] = ()  # its older versions that are still open
     draft: Draft | None = None

@@ -205,7 +205,7 @@ class State:
         if node.opens and not node.is_live:
             new = Node(*node.file, node.ino, parent=node.parent, name=node.name, rights=node.rights)
             new.snapshots, new.hidden, new.last_read = [*node.snapshots, node], node.hidden, node.last_read
-            node.snapshots, node.hidden = (), None
+            new.opened_as, node.snapshots, node.hidden = node.opened_as, (), None
             node.successor = self.nodes[node.handle] = new
             return new
         node.epoch += 1
@@ -225,6 +225,8 @@ class State:
         known = parent.find(name)
         if is_own:
             self.read_names.pop((parent.handle, name), None)
+            if known and known.node and known.node.opened_as == (parent.handle, name):
+                known.node.opened_as = None
         if is_own or not known or known.learned_s < asked_s:
             parent.entries[name] = Entry(node, asked_s, self.now_s() if is_own else asked_s)
             if node:

@@ -37,9 +37,14 @@ class UnseenChanges:
     def __init__(self, state: State, names: Names) -> None:
         self._state, self._names = state, names
 
+    def note_open(self, node: Node) -> None:
+        """The next read counts for this name, also if the cache learns until then that it has a new file."""
+        node.current.opened_as = _name_of(node.current)
+
     def note_read(self, node: Node) -> None:
         """A program reads this version, from the cache or from the kernel's pages."""
         state, current = self._state, node.current
+        opened_as, current.opened_as = current.opened_as, None
         if not node.is_file or current.draft or current.is_dirty or not state.max_age_s:
             return
         last = current.last_read
@@ -49,6 +54,8 @@ class UnseenChanges:
         if not last.checksums and node.content and not node.successor and node.attr.size <= reads.SMALL:
             last.checksums = node.content.checksums()
         last.until_s, last.was_refused = state.now_s() + state.max_age_s, False
+        if opened_as:
+            self._remember(opened_as, current, last.until_s)
         if parent := node.parent:
             name = parent.handle, node.name
             earlier = state.read_names.get(name)
@@ -65,9 +72,7 @@ class UnseenChanges:
 
     async def check_truncation(self, node: Node, who: User, size: int, target: Target) -> None:
         """The same before a truncation. Also raises ESTALE if a path stands for another file by now."""
-        name = None
-        if node.parent and _has_name(node, node.parent, node.name):
-            name = node.parent.handle, node.name
+        name = _name_of(node)
         if read := self._last_read(name, node):
             if target is Target.PATH:
                 await self._names.revalidate(node, who)
@@ -123,6 +128,12 @@ class UnseenChanges:
     def _remember(self, name: Name, node: Node, until_s: float) -> None:
         self._state.read_names[name] = node, until_s
         self._state.read_names.move_to_end(name)
+
+
+def _name_of(node: Node) -> Name | None:
+    if node.parent and _has_name(node, node.parent, node.name):
+        return node.parent.handle, node.name
+    return None
 
 
 def _has_name(node: Node, parent: Node, name: bytes) -> bool:

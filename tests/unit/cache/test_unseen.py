@@ -139,6 +139,31 @@ async def test_the_reader_of_an_old_version_does_not_undo_a_later_read(world, of
     await office.remove(b"f")
 
 
+@pytest.mark.parametrize("how", DESTRUCTIONS)
+@scene()
+async def test_a_first_read_counts_for_the_name_that_was_opened(world, office, how):
+    await change(office, "replace by a copy")
+    await world.sleep(5)  # it is cached, but no program has read it
+    await change(world.main, "link")
+    await change(world.main, "replace")
+    async with office.open(b"f") as file:
+        await office.fs.names.ask(office.fs.root, b"f", office.who)  # as a listing in the background does
+        assert await office.read_all(file) == b"old"
+    with fails(errno.ESTALE):
+        await destroy(office, how)
+    assert await office.read(b"f") == b"new"
+    await destroy(office, how)
+
+
+@scene()
+async def test_a_first_read_does_not_count_for_a_name_that_was_replaced_here(world, office):
+    await change(office, "replace by a copy")
+    async with office.open(b"f") as file:
+        await change(office, "replace")
+        assert await office.read_all(file) == b"old"
+    await office.remove(b"f")
+
+
 @scene()
 async def test_a_large_file_is_compared_by_its_mtime(world, office):
     await office.write(b"f", bytes(SMALL + 1))
