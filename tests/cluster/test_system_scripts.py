@@ -3,11 +3,14 @@
 
 from __future__ import annotations
 
+import re
 import sys
+import time
 from collections.abc import Iterator
 
 import pytest
 
+from ctdbpy.host.ip import announcements
 from ctdbpy.lab import Lab, wait_until
 from ctdbpy.lab.services import Cluster
 
@@ -303,9 +306,7 @@ def test_debians_scripts_run_with_our_functions() -> None:
         assert rules() == 0
 
 
-@pytest.mark.long
-@pytest.mark.parametrize("fault", ["cut", "killed"])
-def test_a_lost_nat_gateway_leaves_the_address_to_its_successor(nodes: Nodes, fault: str) -> None:
+def wait_for_first_gateway(nodes: Nodes) -> None:
     lab = nodes.lab
     # Another node may have been healthy first, and so the gateway.
     nodes.cluster.tool("n0", "sync")
@@ -315,6 +316,27 @@ def test_a_lost_nat_gateway_leaves_the_address_to_its_successor(nodes: Nodes, fa
         timeout_s=LIMIT_S,
     )
     lab.wait_for("n0", "ss -H --packet | grep -q arp:pub0; pgrep -f '[w]atch-address'")
+
+
+@pytest.mark.release
+def test_a_serving_nat_gateway_keeps_and_defends_its_address(nodes: Nodes) -> None:
+    """Its predecessor still repeats its announcement after it has given the address up."""
+    lab = nodes.lab
+    wait_for_first_gateway(nodes)
+    lab.spawn("n0", ["ip", "-o", "monitor", "address"], changes := lab.path("n0", "/tmp/changes"))
+    lab.shell("c0", f"ip neighbour replace {GATEWAY} dev pub0 lladdr 02:00:00:00:00:01 nud stale")
+    nodes.cluster.tool("n1", "gratarp", GATEWAY, "pub0")
+    time.sleep(announcements.REPEATS * announcements.INTERVAL_S)
+    own = nodes.sh("n0", "cat /sys/class/net/pub0/address").strip()
+    lab.wait_for("c0", f"ip neighbour show {GATEWAY} | grep {own}", timeout_s=8)
+    assert not re.search(f"Deleted.* {GATEWAY}/", changes.read_text())
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("fault", ["cut", "killed"])
+def test_a_lost_nat_gateway_leaves_the_address_to_its_successor(nodes: Nodes, fault: str) -> None:
+    lab = nodes.lab
+    wait_for_first_gateway(nodes)
     if fault == "cut":
         lab.cut("n0", "private", manner="silent")
     else:

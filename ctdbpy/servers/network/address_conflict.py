@@ -5,11 +5,14 @@ A node that is cut off, or whose daemon was killed, runs no events, so a job of 
 the lease is no reason to remove the address: there may be no successor, and the nodes may need the gateway to
 reach their arbiter or a fence device.
 
+A node that serves defends the address instead, because its predecessor's announcements may still be repeated.
+
 Source: RFC 5227, 2.3 and 2.4.
 """
 
 from __future__ import annotations
 
+import math
 import socket
 import struct
 import time
@@ -19,9 +22,9 @@ from pathlib import Path
 from typing import Final
 
 from ctdbpy.config.parsing.addresses import is_local_address
-from ctdbpy.errors import ClientError
+from ctdbpy.errors import ClientError, ServiceError
 from ctdbpy.host.ip.table_watch import RulesetEvents
-from ctdbpy.runtime import checks, commands, jobs, state
+from ctdbpy.runtime import checks, commands, ctdb_tool, jobs, state
 from ctdbpy.runtime.node import Node
 from ctdbpy.servers.network.subject import WATCH_ADDRESS
 from ctdbpy.waiting import readable
@@ -30,6 +33,8 @@ _ETH_P_ARP: Final = 0x0806
 #: The sender's hardware address and IP address, and the target's IP address.
 _ARP: Final = struct.Struct("8x6s4s6x4s")
 _INTERVAL_S: Final = 5.0
+#: The daemon repeats an announcement, so one call also answers what is heard in this time.
+_DEFENCE_S: Final = 1.0
 _DAEMON_TIMEOUT_S: Final = 1.0
 _IP_TIMEOUT_S: Final = 30.0
 
@@ -60,10 +65,14 @@ def watch(node: Node, address: str, device: str, interface: str, restore_rules: 
     ):
         listener.bind((interface, _ETH_P_ARP))
         restore_rules()
-        is_replaced = False
+        is_announced, is_replaced, defended_s = False, False, -math.inf
         while commands.run(show, timeout_s=_IP_TIMEOUT_S).output.strip():
             if is_replaced:
                 commands.run(["ip", "addr", "del", address, "dev", device], timeout_s=_IP_TIMEOUT_S)
+            elif is_announced and time.monotonic() - defended_s > _DEFENCE_S:
+                defended_s = time.monotonic()
+                with suppress(ServiceError):  # Neighbours repeat their ARP requests anyway.
+                    ctdb_tool.run(node, "gratarp", host, interface)
             is_announced = _hears_announcement(listener, socket.inet_aton(host), ruleset, restore_rules)
             is_replaced = is_announced and not _serves(node)
 
@@ -92,7 +101,7 @@ def _serves(node: Node) -> bool:
 
     try:
         with node.connect(timeout_s=_DAEMON_TIMEOUT_S) as daemon:
-            return bool(daemon.ask(Control.GET_RECMODE) == RecoveryMode.NORMAL)
+            return daemon.control(Control.GET_RECMODE).status == RecoveryMode.NORMAL
     except ClientError:
         return False
 
