@@ -205,7 +205,8 @@ class State:
         if node.opens and not node.is_live:
             new = Node(*node.file, node.ino, parent=node.parent, name=node.name, rights=node.rights)
             new.snapshots, new.hidden, new.last_read = [*node.snapshots, node], node.hidden, node.last_read
-            new.opened_as, node.snapshots, node.hidden = node.opened_as, (), None
+            new.opened_as = node.opened_as
+            node.snapshots, node.hidden = (), None
             node.successor = self.nodes[node.handle] = new
             return new
         node.epoch += 1

@@ -38,8 +38,9 @@ class UnseenChanges:
         self._state, self._names = state, names
 
     def note_open(self, node: Node) -> None:
-        """The next read counts for this name, also if the cache learns until then that it has a new file."""
-        node.current.opened_as = _name_of(node.current)
+        """The next read counts for the file's present name, even if another file has that name by then."""
+        if name := _name_of(node.current):
+            node.current.opened_as = name
 
     def note_read(self, node: Node) -> None:
         """A program reads this version, from the cache or from the kernel's pages."""

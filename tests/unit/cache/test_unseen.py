@@ -7,7 +7,7 @@ import errno
 
 import pytest
 
-from ctdbpy.cache.core.model import NOW, NewAttr
+from ctdbpy.cache.core.model import NOW, READ, NewAttr
 from ctdbpy.cache.core.reads import SMALL
 from ctdbpy.cache.core.unseen import Target
 from tests.unit.cache.scene import fails, lose_reply, scene
@@ -148,6 +148,8 @@ async def test_a_first_read_counts_for_the_name_that_was_opened(world, office, h
     await change(world.main, "replace")
     async with office.open(b"f") as file:
         await office.fs.names.ask(office.fs.root, b"f", office.who)  # as a listing in the background does
+        with fails(errno.ESTALE):  # another program had looked the old file up, too
+            await office.fs.open(file.node, office.who, READ)
         assert await office.read_all(file) == b"old"
     with fails(errno.ESTALE):
         await destroy(office, how)
