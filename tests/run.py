@@ -41,7 +41,7 @@ class Tier:
 
 GATE = Tier((), "about 10 minutes", 3000)
 CI = Tier(("--ci",), "about 15 minutes, and 8 more to build the stacks", 3000)
-RELEASE = Tier(("--release",), "about 110 minutes", 14400)
+RELEASE = Tier(("--release",), "about 100 minutes", 14400)
 LONG = Tier(("--long",), "about 30 hours", 172800)
 #: By their options. Each tier includes those before it.
 _TIERS = {"--ci": CI, "--release": RELEASE, "--long": LONG}
