@@ -89,3 +89,14 @@ def test_one_command_makes_a_healthy_cluster(lab: Lab) -> None:
     status = json.loads(lab.run("n0", ["ctdbctl", "status", "--json"], timeout_s=LIMIT_S).stdout)
     assert status["notes"] == []
     assert [row["profile"]["security"] for row in status["nodes"]] == ["require"] * 3
+
+
+@pytest.mark.release
+def test_without_options_it_asks_on_a_terminal(lab: Lab) -> None:
+    """README's line."""
+    typed = ["10.77.0.1", "n1, n2", f"{PUBLIC}/24", "/cluster/.ctdb/lock", "y"]
+    on_terminal = ["script", "-qec", "ctdbctl cluster init", "/dev/null"]
+    done = lab.run("n0", on_terminal, input="\n".join([*typed, ""]), timeout_s=LIMIT_S)
+    assert "OK: 3 nodes serve, and 1 public address" in done.stdout
+    shown = [lab.run(host, ["ip", "-brief", "address"], timeout_s=LIMIT_S).stdout for host in lab.nodes]
+    assert sum(f" {PUBLIC}/24" in each for each in shown) == 1
