@@ -26,7 +26,7 @@ LUN = f"LUN 1 of {TARGET}"
 
 def test_each_form_runs_its_job():
     spec = StackSpec(3, NEWEST, "cephfs", domain=True)
-    with Bed(spec, [], booted=True, packages=["apprise"]) as bed:
+    with Bed(spec, [], booted=True, packages=["apprise", "nfs-ganesha-vfs"]) as bed:
         bed.lab.shell("n0", "systemctl start ctdbpy-api")
         with page_of(bed.lab) as page:
             for part in PARTS:
