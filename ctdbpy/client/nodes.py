@@ -104,6 +104,15 @@ class Cluster:
                 (pnn,) = _U32.unpack_from(message.data)
                 self._leader = None if pnn == UNKNOWN_PNN else pnn
 
+    def wait_for_leader(self) -> int:
+        """Wait until this node has a link to the leader. Others may name it earlier. Raises TimeUp."""
+
+        def reachable() -> int | None:
+            leader = self.leader(0.0)
+            return leader if leader in connected(self.nodes()) else None
+
+        return self.until("this node reaches a leader", reachable)
+
     def generation(self) -> int:
         """The current generation. Waits for the end of a recovery. Raises TimeUp."""
         return self.until("recovery is over", self._stable_generation)

@@ -451,8 +451,7 @@ class Drain:
         """Start a recovery: it copies records whose newest version only this node has to all other nodes."""
         try:
             # Another node would be in recovery mode, and keep clients waiting, until the leader's next poll.
-            leader = self._cluster.until("there is a leader", lambda: self._cluster.leader(0.0))
-            self._cluster.recover(leader)
+            self._cluster.recover(self._cluster.wait_for_leader())
         except ClientError as error:
             if not force:
                 raise NeedsForce(

@@ -410,7 +410,7 @@ def _predict_cuts(cluster: Cluster) -> Callable[[holders.HeldFile], bool]:
 
 def _fail_back_now(cluster: Cluster) -> tuple[holders.HeldFiles, str | None]:
     """Make a takeover run in which no failback waits. Returns what has broken, and a warning about it."""
-    leader = cluster.until("there is a leader", lambda: cluster.leader(0.0))
+    leader = cluster.wait_for_leader()
     profile = profiles_of(cluster.connection).get(leader)
     if profile is None or GUARDED_FAILBACK not in profile.features:
         raise ClientError(
