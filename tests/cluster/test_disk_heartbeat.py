@@ -142,7 +142,9 @@ def test_a_daemon_that_was_killed_does_not_speak_for_the_next_one(scene: SharedD
     scene.cluster.kill(victim)
     scene.cluster.start(victim)
     scene.cluster.wait_healthy()
-    assert len(helpers()) == 2 and not helpers() & old
+    # The node can be healthy before its new helpers have taken over. They wait for the old ones to end.
+    wait_until("the old helpers have ended", lambda: not helpers() & old, timeout_s=10)
+    assert len(helpers()) == 2
     assert all(is_on() for _ in range(10))
     assert "another host writes" not in scene.log(victim)
 
