@@ -16,6 +16,8 @@ from pathlib import Path
 
 import pytest
 
+from ctdbpy.daemon.helpers.address_helper import PREDECESSOR_GRACE_S
+from ctdbpy.host.process.succession import KILL_TIMEOUT_S
 from ctdbpy.lab import Lab, wait_until
 from ctdbpy.lab.services import PATIENT, Cluster
 from tests.cluster.scene import Scene
@@ -143,7 +145,8 @@ def test_a_daemon_that_was_killed_does_not_speak_for_the_next_one(scene: SharedD
     scene.cluster.start(victim)
     scene.cluster.wait_healthy()
     # The node can be healthy before its new helpers have taken over. They wait for the old ones to end.
-    wait_until("the old helpers have ended", lambda: not helpers() & old, timeout_s=10)
+    limit_s = PREDECESSOR_GRACE_S + KILL_TIMEOUT_S
+    wait_until("the old helpers have ended", lambda: not helpers() & old, timeout_s=limit_s)
     assert len(helpers()) == 2
     assert all(is_on() for _ in range(10))
     assert "another host writes" not in scene.log(victim)
