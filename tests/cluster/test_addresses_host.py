@@ -27,6 +27,8 @@ from tests.cluster.address_holder import LIMIT_S, ROOT, Holder, Talk
 IPV4: Final = "10.78.0.200"
 IPV6: Final = "fd00:78::200"
 PORT: Final = 4450
+#: The first lease outlasts a test, even on a busy machine. A test that needs its end writes a shorter one.
+LONG_LEASE: Final = "lease 3600000000\n"
 
 
 @pytest.fixture
@@ -524,7 +526,7 @@ def test_addresses_are_silent_from_the_end_of_the_lease_until_the_daemon_resumes
     os.ftruncate(page_fd, mmap.PAGESIZE)
     with mmap.mmap(page_fd, mmap.PAGESIZE) as page:
         shortened = os.eventfd(0)
-        socket.send_fds(holder.ours, [b"lease 10000000\n"], [page_fd, shortened])
+        socket.send_fds(holder.ours, [LONG_LEASE.encode()], [page_fd, shortened])
         os.close(page_fd)
         holder.take(IPV4, 24)
         holder.take(IPV6, 64)
@@ -578,7 +580,7 @@ def test_a_paused_host_uses_no_address_after_its_lease(stage: Stage, lease_s: fl
     os.ftruncate(page_fd, mmap.PAGESIZE)
     with mmap.mmap(page_fd, mmap.PAGESIZE) as page:
         shortened = os.eventfd(0)
-        wanted = b"lease -\n" if lease_s is None else b"lease 10000000\n"
+        wanted = b"lease -\n" if lease_s is None else LONG_LEASE.encode()
         socket.send_fds(holder.ours, [wanted], [page_fd, shortened])
         os.close(page_fd)
         holder.take(IPV4, 24)
@@ -621,7 +623,9 @@ def test_with_reset_first_clients_are_reset_before_their_address_is_silent(stage
     os.ftruncate(page_fd, mmap.PAGESIZE)
     with mmap.mmap(page_fd, mmap.PAGESIZE) as page:
         # The resets have 30 ms, so the helper needs the priority that the daemon gives it.
-        socket.send_fds(holder.ours, [b"lease 10000000\nreset_first 1\npriority\n"], [page_fd, shortened])
+        socket.send_fds(
+            holder.ours, [f"{LONG_LEASE}reset_first 1\npriority\n".encode()], [page_fd, shortened]
+        )
         os.close(page_fd)
         holder.take(IPV4, 24)
         client, _port = stage.connect(server, IPV4)
@@ -641,7 +645,7 @@ def _leased_holder(stage: Stage, owner: str) -> Holder:
     holder = stage.hold("n0")
     page_fd, shortened = syscalls.memfd_create("lease"), os.eventfd(0)
     os.ftruncate(page_fd, mmap.PAGESIZE)
-    socket.send_fds(holder.ours, [f"owner {owner}\nlease 3600000000\n".encode()], [page_fd, shortened])
+    socket.send_fds(holder.ours, [f"owner {owner}\n{LONG_LEASE}".encode()], [page_fd, shortened])
     os.close(page_fd)
     os.close(shortened)
     return holder
@@ -761,7 +765,7 @@ def test_addresses_of_a_killed_helper_are_not_used_after_its_lease(stage: Stage)
     with mmap.mmap(page_fd, mmap.PAGESIZE) as page:
         shortened = os.eventfd(0)
         _hold_until(page, time.clock_gettime(time.CLOCK_BOOTTIME) + 60)
-        socket.send_fds(killed.ours, [b"lease 10000000\n"], [page_fd, shortened])
+        socket.send_fds(killed.ours, [LONG_LEASE.encode()], [page_fd, shortened])
         os.close(page_fd)
         killed.take(IPV4, 24)
         killed.take(IPV6, 64)
