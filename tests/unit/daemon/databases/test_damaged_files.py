@@ -72,6 +72,14 @@ def recover(daemons):
     start(daemons)
 
 
+def lose(daemon, survivor, number):
+    """The loss itself causes a recovery. A request during that one would start no other."""
+    before = generation(survivor)
+    daemon.end(number)
+    wait_until(lambda: generation(survivor) != before, "a recovery without that node")
+    survivor.wait_serving()
+
+
 def path(daemon) -> Path:
     return next(daemon.base.rglob("persistent")) / f"{NAME}.{daemon.pnn}"
 
@@ -151,8 +159,7 @@ def test_a_single_node_keeps_its_records_and_drops_the_clients_of_a_deleted_file
 
 def test_the_last_node_with_an_unreadable_copy_recovers_and_can_restore_it(make, tmp_path):
     daemon, other = fill(make(2))
-    other.end()
-    recover([daemon])
+    lose(other, daemon, signal.SIGTERM)
     ctdbctl(daemon, "db", "backup", NAME, tmp_path / "backup")
     overwrite(daemon, 1024, bytes(path(daemon).stat().st_size - 1024))
     for _ in range(2):
@@ -196,8 +203,7 @@ def test_a_copy_that_was_damaged_at_rest_loses_although_its_node_starts_first(ma
 def test_the_damaged_copy_of_a_node_that_has_crashed_is_kept(make):
     first, second = daemons = fill(make(2))
     commit(first, {b"new": b"1"})
-    first.end(signal.SIGKILL)
-    recover([second])
+    lose(first, second, signal.SIGKILL)
     flip(first)
     start(daemons)
     assert is_sound(first) and list(path(first).parent.glob("*.corrupted.*"))
