@@ -16,6 +16,7 @@ pytestmark = [pytest.mark.release(large=True), pytest.mark.timeout(1800)]
 
 LIMIT_S = 120
 OPS = "ceph daemon mds.a ops"
+FIRST_CRASH = "grep -m1 -B30 -A30 'Caught signal' /var/log/ceph/ceph-mds.a.log"
 #: A file with two writers has no size that a client could know. So each stat goes to the MDS, which then
 #: takes the right to write from both.
 _WRITER = """
@@ -70,8 +71,8 @@ def test_a_node_whose_stat_waits_for_itself_is_evicted_without_a_crash_of_the_md
     print(f"the address has moved after {time.monotonic() - began_s:.1f} s")
     bed.lab.shell("n1", f"echo new >{path}; sync {path}", timeout_s=LIMIT_S)
     print(f"n1 has written after {time.monotonic() - began_s:.1f} s")
-    assert not bed.storage.crashes()
     logs = "".join(bed.cluster.log(host).read_text() for host in bed.lab.nodes)
+    assert not bed.storage.crashes(), f"{logs}\n{bed.lab.shell('ceph', FIRST_CRASH)}"
     assert "the MDS was restarted first" in logs and "waits for another client" not in logs
 
 
