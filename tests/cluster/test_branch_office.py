@@ -22,8 +22,6 @@ from ctdbpy.lab.waiting import wait_until
 pytestmark = [pytest.mark.long, pytest.mark.timeout(900)]
 
 LIMIT_S = 60.0
-#: A grace period that waits for no client ends after 4 to 17 s, by the phase of NFS-Ganesha's timer.
-GRACE_MAX_S = 17.0
 ACCESS_DENIED = 0xC0000022
 EXCLUSIVE = smb.create("plan", smb.READ_AND_WRITE, smb.OPEN_IF, sharing=0)
 
@@ -147,7 +145,7 @@ def test_nfs_at_the_head_office_waits_for_the_branch_neither_at_a_cut_nor_after_
     with office(["nfs"]) as site, ExitStack() as hosts:
         waits_s = waits_at_cut(site, hosts)
         # A new client has to be recorded, and the branch may have that database's lock until it is lost.
-        assert waits_s["known s"] < GRACE_MAX_S and waits_s["new s"] < 30, waits_s
+        assert waits_s["known s"] < 15 and waits_s["new s"] < 30, waits_s
         site.mend()
         site.settle()
         site.promote_and_return()
