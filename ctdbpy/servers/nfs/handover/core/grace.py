@@ -17,6 +17,8 @@ _RENEW_S: Final = 1.0
 MARGIN_S: Final = 1.5
 #: A server has this long to begin one before its ports are blocked.
 _BEGIN_S: Final = 2.0
+#: So much of that time is spent waiting if the need may end: a grace period lasts for seconds, once begun.
+_DELAY_S: Final = 1.0
 #: The ports stay blocked at most this long: that also stops clients without locks, perhaps on all nodes.
 _BLOCK_S: Final = 60.0
 #: NFS-Ganesha looks at its timer only every 10 s, and accepts reclaims until then.
@@ -24,11 +26,12 @@ _LIFT_S: Final = 11.0
 
 
 class Grace:
-    """reason: why one is needed, or ""."""
+    """reason: why one is needed, or "". is_delayed: it is missing, and is not begun yet."""
 
     def __init__(self, state: State) -> None:
         self._state = state
         self.reason = ""
+        self.is_delayed = False
         self._needed_since_s = self._renewed_s = self._server_since_s = NEVER
         #: The end of the last call that may have restarted the server's timer.
         self._called_s = NEVER
@@ -83,13 +86,14 @@ class Grace:
         if began_s >= self._server_since_s:
             self._renewed_s = began_s
 
-    def reconcile(self, reason: str) -> None:
-        """Begin or renew the grace period if there is a reason."""
+    def reconcile(self, reason: str, *, may_end_soon: bool) -> None:
+        """Begin or renew the grace period if there is a reason. may_end_soon: the reason may, in a moment."""
         state = self._state
         if reason and not self.reason:
             self._needed_since_s = state.now_s
         self.reason = reason
-        if not (reason and state.server and state.traits.has_online_grace):
+        self.is_delayed = may_end_soon and self.is_missing and state.now_s < self._needed_since_s + _DELAY_S
+        if self.is_delayed or not (reason and state.server and state.traits.has_online_grace):
             return
         if self.is_running:
             if state.now_s >= self._renewed_s + _RENEW_S:

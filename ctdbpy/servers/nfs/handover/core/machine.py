@@ -271,7 +271,7 @@ class Handover:
             self._blocked = None
         if self._ended and self._is_safe_to_free():
             state.start(effects.Evict(self._ended))
-        if self._grace.reason:
+        if self._grace.reason and not self._grace.is_delayed:
             self._stalls.check(self._blocked if self._is_blocked() else None)
         elif not self._grace.is_running:
             self._stalls.reset()
@@ -327,8 +327,11 @@ class Handover:
         local = roles.needing_local_grace()
         if not state.is_active:  # Its records and its service clock stand still.
             own, orphans, local = [role for role in roles.needing_grace() if not is_home(role)], [], []
-        waiting = next(iter(own + orphans + others + local), "")
-        self._grace.reconcile(waiting and f"clients of {waiting} have to reclaim")
+        waiting, cannot_take = own + orphans + others + local, self._orphans.cannot_take
+        self._grace.reconcile(
+            f"clients of {waiting[0]} have to reclaim" if waiting else "",
+            may_end_soon=cannot_take.issuperset(waiting),
+        )
         report = Report(
             server=state.server if self._has_server else "",
             is_stopping=state.now_s < self._stopping_until_s,
@@ -337,7 +340,7 @@ class Handover:
             arriving=roles.names_in(ARRIVING),
             needs_grace=bool(own),
             lock_free=lock_free,
-            cannot_take=self._orphans.cannot_take,
+            cannot_take=cannot_take,
             epoch=self._locks.routed_epoch,
             notified=self._locks.notified,
             wants_notices=bool(lock_role and lock_role.phase is Phase.RECLAIMING),

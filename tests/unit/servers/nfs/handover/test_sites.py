@@ -8,8 +8,8 @@ import pytest
 from tests.unit.servers.nfs.handover.world import A, B, C, World
 
 
-def two_sites():
-    world = World()
+def two_sites(seed=0):
+    world = World(seed)
     world.remote = frozenset({2})
     world.may_take = {0: {A, B}, 1: {A, B}, 2: {C}}
     for node in world.nodes:
@@ -31,10 +31,28 @@ def cut(world, *, is_left_out=True):
     return world.settle()
 
 
-def test_the_main_site_does_not_wait_for_the_clients_of_a_site_that_it_has_left_out():
-    world = two_sites()
-    assert cut(world) < 8
+@pytest.mark.parametrize("seed", range(5))
+def test_the_main_site_has_no_grace_period_for_the_clients_of_a_site_that_it_has_left_out(seed):
+    world = two_sites(seed)
+    assert cut(world) == 0
     assert not world.records.of(C).has_clients and world.records.of(A).has_clients
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_a_lost_sites_locks_stay_protected_while_its_records_cannot_be_deleted(seed):
+    world = two_sites(seed)
+    far = world.nodes[2]
+    world.is_disk_full, world.left_out = True, frozenset({2})
+    world.power_off(far)
+    world.set_health(far, None)
+    for node in world.healthy:
+        node.show_cluster()
+    for node in world.healthy:
+        node.request("evict")
+    world.evict(far)
+    world.run(20)
+    assert world.records.of(C).has_clients and world.reach(A, 4)
+    assert all(world.now_s < node.server.grace_until_s for node in world.healthy)
 
 
 def test_a_site_that_returns_in_its_grace_period_lets_no_deleted_client_reclaim():
