@@ -35,6 +35,10 @@ EXPORT { Export_Id = 1; Path = /; Pseudo = /cluster; Access_Type = RW; Squash = 
 GLUSTER_RISK = (
     "60.nfs: the FSAL GLUSTER of this NFS-Ganesha grants locks that GlusterFS denies [nfs_server_faulty]"
 )
+RELEASE_6_RISK = (
+    "60.nfs: an NFSv4 client that waits for a lock can get it two minutes after it is free "
+    "[nfs_waiters_sleep]"
+)
 
 
 @pytest.fixture(
@@ -123,6 +127,7 @@ def test_clients_of_two_nodes_see_each_others_appends_and_names(bed, host):
             mount.unmount()
     assert (result := qualify(bed))["outcome"] == "passed", result
     risks = [GLUSTER_RISK] if bed.spec.fs == "gluster" else []
+    risks += [RELEASE_6_RISK] if release(bed) == 6 else []
 
     def has_only_known_risks():
         print(status := bed.ctl("status", check=False))
