@@ -17,7 +17,7 @@ _RENEW_S: Final = 1.0
 MARGIN_S: Final = 1.5
 #: A server has this long to begin one before its ports are blocked.
 _BEGIN_S: Final = 2.0
-#: So much of that time is spent waiting if the need may end: a grace period lasts for seconds, once begun.
+#: If the reason may end soon, the node first waits this part of that time: it cannot end a grace period.
 _DELAY_S: Final = 1.0
 #: The ports stay blocked at most this long: that also stops clients without locks, perhaps on all nodes.
 _BLOCK_S: Final = 60.0
@@ -87,7 +87,10 @@ class Grace:
             self._renewed_s = began_s
 
     def reconcile(self, reason: str, *, may_end_soon: bool) -> None:
-        """Begin or renew the grace period if there is a reason. may_end_soon: the reason may, in a moment."""
+        """Begin or renew the grace period if there is a reason.
+
+        may_end_soon: it is needed only for clients of a lost remote node, whose records may be deleted now.
+        """
         state = self._state
         if reason and not self.reason:
             self._needed_since_s = state.now_s
