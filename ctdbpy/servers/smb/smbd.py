@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import logging
 import socket
 import time
 from collections.abc import Callable, Iterator
@@ -41,12 +42,16 @@ from ctdbpy.servers.storage.file_server import FileServer
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.controls import Control
 
+log = logging.getLogger(__name__)
+
 SMBD: Final = Daemon(("smbd", "smb"), ("smbd", "-D"), "smbd", Path("/run/samba/smbd.pid"), listens=True)
 _SKIP_OPTION: Final = "CTDB_SAMBA_SKIP_ADDRESSES"
 _CONTROL_TIMEOUT_S: Final = 20
 _RESOLVE_TIMEOUT_S: Final = 3
 #: A starting node keeps its claim to file ids for so long.
 _START_S: Final = 60
+#: A start that fails later has timed out, and leaves its event no time for a retry.
+_EARLY_EXIT_S: Final = 10
 _PORT_MAX: Final = 65535
 _NETBIOS_PORT: Final = 139
 
@@ -180,14 +185,31 @@ def _start(node: Node, smbd: Daemon) -> None:
     _write_interfaces(node)
     with checks.tolerate_check_errors(node):
         defaults.write(node, configuration_cache.read_now(node))
-    mount_guard.before_start(node, _file_server(node, smbd))
-    if not closing.has_closed(node, "samba"):
-        share_gate.clear(node)  # The last daemon may have ended without `shutdown`.
-    # Restart: an smbd that runs already has lost its cluster daemon, and its locks with it.
-    service_control.restart(node, smbd)
+    _start_process(node, smbd, retries=1)
     used = configuration_cache.load(node) or SambaConfiguration.parse("")
     _PERSISTENT_HANDLES.try_write(node, used.value("global", PERSISTENT) == "yes")
     _LOCAL_OPEN_IDS.try_write(node, used.has_local_open_ids)
+
+
+def _start_process(node: Node, smbd: Daemon, *, retries: int) -> None:
+    """Start smbd, and retry if it exits early.
+
+    The first smbd of a cluster notes its version under a lock. If several try that at once, all but one
+    exit. At their next start they wait for that one, so a single retry is enough.
+    """
+    mount_guard.before_start(node, _file_server(node, smbd))
+    if not closing.has_closed(node, "samba"):
+        share_gate.clear(node)  # The last daemon may have ended without `shutdown`.
+    began_s = time.monotonic()
+    try:
+        # Restart: an smbd that runs already has lost its cluster daemon, and its locks with it.
+        service_control.restart(node, smbd)
+    except ServiceError as error:
+        if not retries or time.monotonic() - began_s > _EARLY_EXIT_S:
+            raise
+        log.warning("%s; trying again", error)
+        service_control.reset_start_limit(node, smbd)
+        _start_process(node, smbd, retries=retries - 1)
 
 
 def _write_interfaces(node: Node) -> None:

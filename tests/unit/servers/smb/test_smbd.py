@@ -112,6 +112,16 @@ def test_a_failed_start_is_reported(stage: Stage) -> None:
     stage.stub("systemctl", '[ "$1" = stop ] || { echo "Unit x has no y" >&2; exit 5; }')
     said = "cannot run 'systemctl start mysmb': exit status 5: Unit x has no y\n"
     assert run(stage, "startup", CTDB_SERVICE_SMB="mysmb") == (1, said)
+    assert stage.asked().count("systemctl start mysmb") == 2
+
+
+def test_an_smbd_that_exits_at_its_first_start_is_started_again(stage: Stage) -> None:
+    """It does so if another node's smbd claims the cluster's Samba version at the same moment."""
+    tried = stage.home / "tried"
+    stage.stub("systemctl", f'[ "$1" != start ] || [ -e {tried} ] || {{ : >{tried}; exit 1; }}')
+    assert run(stage, "startup", CTDB_SERVICE_SMB="mysmb") == (0, "")
+    verbs = [each.split()[1] for each in stage.asked() if each.startswith("systemctl")]
+    assert verbs == ["stop", "start", "reset-failed", "stop", "start"]
 
 
 @pytest.mark.parametrize(
