@@ -14,6 +14,8 @@ from ctdbpy.lab.stack import domain
 
 #: No host of a lab has this address.
 _NOBODY: Final = "10.78.0.253"
+#: winbindd tries again every 30 s (`winbind reconnect delay`), and refuses logins until it succeeds.
+_RECONNECT_S: Final = 60.0
 _SLAPD_CONF: Final = """\
 include /etc/ldap/schema/core.schema
 include /etc/ldap/schema/cosine.schema
@@ -51,6 +53,7 @@ def controller_away(scene: Scene) -> None:
     with scene.paused(domain.CONTROLLER):
         stay_unreachable(scene, scene.lab.address(domain.CONTROLLER), 45)
     scene.check_health()
+    scene.bed.wait_serving(_RECONNECT_S)
 
 
 def ldap_away(scene: Scene) -> None:
@@ -72,6 +75,7 @@ def ldap_away(scene: Scene) -> None:
     scene.edit_everywhere("/etc/passwd", f"sed -i /^{USER}:/d /etc/passwd; id {USER}")
 
     scene.callback(server.signal, signal.SIGCONT)
-    server.signal(signal.SIGSTOP)
+    server.signal(signal.SIGSTOP)  # It returns before the signal has arrived.
+    scene.lab.wait_for("c0", "pgrep --runstates T -x slapd", timeout_s=SUSPECTED_S)
     scene.run(f"! timeout 1 id {USER}")
     scene.last(SUSPECTED_S)
