@@ -130,8 +130,10 @@ def test_a_machine_that_was_tried_alone_does_not_replace_users_and_sid(pair: Pai
     for name in ("anna", "bert", "anna"):
         pair.add("n1", name)
     pair.cluster.stop("n1")
-    pair.start("n0")
-    pair.start("n1")
+    pair.cluster.start("n0")
+    pair.says("n0", "may be stale: waiting for node 1")
+    pair.cluster.start("n1")
+    pair.cluster.wait_healthy()
     assert pair.users("n1") == {"both"}
     assert pair.lab.run("n1", ["net", "getlocalsid"], timeout_s=120).stdout == sid
     assert {(1, "passdb.tdb"), (1, "secrets.tdb")} <= {each[:2] for each in pair.kept()}
