@@ -76,8 +76,8 @@ class RecordEngine(Protocol):
 
     # -- databases ---------------------------------------------------------------
 
-    def attach(self, db_id: int, name: str, flags: int) -> None:
-        """Open the file of a database. flags: `DbFlag`. Raises StoreError."""
+    def attach(self, db_id: int, name: str, flags: int) -> bool:
+        """Open the file of a database. Returns whether it is empty. flags: `DbFlag`. Raises StoreError."""
 
     def detach(self, db_id: int) -> None:
         """Close a database and drop the calls that wait for it."""

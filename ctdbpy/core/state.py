@@ -236,6 +236,8 @@ class Database:
     flags: DbFlag
     generation: int = INVALID_GENERATION
     unhealthy: str = ""
+    #: Its file had no records when it was attached.
+    was_empty: bool = False
     freeze: FreezeState = FreezeState.THAWED
     #: The worker session that keeps it frozen, 0 if there is none.
     session: int = 0

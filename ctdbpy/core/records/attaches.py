@@ -72,8 +72,8 @@ class Attaches:
             if flags & ~known.flags:
                 raise StoreError(f"cannot attach {name!r}: it is attached with flags {int(known.flags):#x}")
             return known
-        self._state.records.attach(db_id, name, flags)
-        database = Database(db_id, name, flags)
+        was_empty = self._state.records.attach(db_id, name, flags)
+        database = Database(db_id, name, flags, was_empty=was_empty)
         self._state.databases[db_id] = database
         # If its file was corrupt, this one is new and empty.
         database.unhealthy = self._state.unopened_databases.pop(db_id, "")

@@ -421,7 +421,9 @@ class Histories:
 
     def _entry(self, database: Database) -> _Entry:
         if database.name not in self._entries:
-            self._entries[database.name] = _Entry(History())
+            # With an unknown digest, damage before the first reading would be taken for right.
+            expected = ExpectedDigest(Content().digest if database.was_empty else None)
+            self._entries[database.name] = _Entry(History(), expected=expected)
         return self._entries[database.name]
 
     def _begin_epoch(self, database: Database, history: History) -> None:

@@ -13,7 +13,7 @@ from ctdbpy.core.ports import RecordLocked
 from ctdbpy.engine.engine import Engine
 from ctdbpy.errors import StoreError
 from ctdbpy.store import journal
-from ctdbpy.store.chains import HEADER_BYTES
+from ctdbpy.store.chains import HEADER_BYTES, are_empty, chain_starts
 from ctdbpy.store.databases import DatabaseKind, file_name, open_database
 from ctdbpy.store.reserves import reserve_space
 from ctdbpy.store.tdb import CLEAR_IF_FIRST, NOLOCK, NOSYNC, Tdb
@@ -94,8 +94,8 @@ class LocalRecords(Engine):
         """The id and the open file of each database."""
         return [(db_id, self.tdb(db_id)) for db_id in self._names]
 
-    def attach(self, db_id: int, name: str, flags: int) -> None:
-        """Open the file of a database and serve it. Raises StoreError."""
+    def attach(self, db_id: int, name: str, flags: int) -> bool:
+        """Open the file of a database and serve it. Returns whether it is empty. Raises StoreError."""
         kind = kind_of(DbFlag(flags))
         layout = self._layout
         directory = layout.persistent if kind is DatabaseKind.PERSISTENT else layout.volatile
@@ -116,6 +116,7 @@ class LocalRecords(Engine):
         self._names[db_id] = name
         self._flags[db_id] = DbFlag(flags & (DbFlag.PERSISTENT | DbFlag.REPLICATED))
         self.set_db_flags(db_id, flags)
+        return kind is not DatabaseKind.PERSISTENT or are_empty(chain_starts(tdb))
 
     def inode(self, db_id: int) -> int:
         identity = self.tdb(db_id).identity

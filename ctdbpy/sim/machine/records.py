@@ -99,7 +99,7 @@ class MemoryRecords(Engine):
     def flags(self, db_id: int) -> DbFlag:
         return self._flags[db_id]
 
-    def attach(self, db_id: int, name: str, flags: int) -> None:
+    def attach(self, db_id: int, name: str, flags: int) -> bool:
         """Open a database. A persistent one has the records that were synced before a crash."""
         tdb = Tdb.in_memory(HASH_SIZE)
         if flags & DbFlag.PERSISTENT:
@@ -108,6 +108,7 @@ class MemoryRecords(Engine):
         self.attach_tdb(db_id, flags, tdb)
         self._flags[db_id] = DbFlag(flags)
         self._names[db_id] = name
+        return not (flags & DbFlag.PERSISTENT and self._disk[name])
 
     def sync(self, db_id: int) -> None:
         """Write the content of a persistent database to `disk`, so that it survives a crash."""

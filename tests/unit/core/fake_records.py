@@ -100,11 +100,12 @@ class FakeRecords:
     def set_recovery(self, active: bool) -> None:
         self.recovering = active
 
-    def attach(self, db_id: int, name: str, flags: int) -> None:
+    def attach(self, db_id: int, name: str, flags: int) -> bool:
         if name in self.refused:
             raise StoreError(f"cannot open {name!r}: {self.refused[name]}")
         assert db_id not in self.databases
         self.databases[db_id] = FakeDatabase(name, flags)
+        return False  # Tests put the records of the file in afterwards, without a commit.
 
     def detach(self, db_id: int) -> None:
         del self.databases[db_id]

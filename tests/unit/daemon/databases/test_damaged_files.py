@@ -15,6 +15,7 @@ import pytest
 from ctdbpy.client import databases
 from ctdbpy.client.transactions import Transaction
 from ctdbpy.config.paths import Paths
+from ctdbpy.core.records import scrub
 from ctdbpy.errors import ClientError, StoreError
 from ctdbpy.store.tdb import Tdb
 from ctdbpy.wire.constants import UNKNOWN_PNN, DbFlag
@@ -121,6 +122,27 @@ def test_each_block_of_zeros_is_repaired(make):
     commit(daemons[0], {b"new": b"1"})
     assert all(is_sound(each, RECORDS | {b"new": b"1"}) for each in daemons)
     assert "BANNED" not in daemons[0].log()
+
+
+def test_damage_of_a_new_database_before_its_first_reading_is_repaired(make):
+    first, second = daemons = make(2)
+    for each in daemons:
+        each.spawn()
+    start(daemons)
+    commit(first, RECORDS)
+    flip(first)
+    wait_until(lambda: is_sound(first), "the repair", 2 * scrub.INTERVAL_S)
+    assert is_sound(second) and list(path(first).parent.glob("*.corrupted.*"))
+
+
+def test_a_file_that_was_put_in_place_before_its_attach_is_not_damaged(make):
+    (source,) = fill(make())
+    name = "copied.tdb"
+    path(source).with_name(f"{name}.0").write_bytes(path(source).read_bytes())
+    with source.connect() as connection:
+        databases.attach(connection, name, DbFlag.PERSISTENT)
+    recover([source])
+    assert not warns(source, "database_copies_undecided")
 
 
 def test_a_lost_file_is_written_again_and_misses_no_commit(make):
