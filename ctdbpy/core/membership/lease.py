@@ -96,6 +96,8 @@ class NodeLease:
             if self._state.lease.suspended == _NO_LEASE:
                 # The daemon woke before its guard, and found the lease expired.
                 self._explain_suspension(pause)
+            elif self._state.lease.suspended:
+                self._state.log(LogLevel.WARNING, pause.text)
             self.suspend(pause)
 
     def on_addresses_silenced(self, dropped: str) -> None:
@@ -147,11 +149,13 @@ class NodeLease:
         lease.service, lease.suspended = service, reason
 
     def _explain_suspension(self, reason: Condition) -> None:
-        """Replace `_NO_LEASE` with the cause that the guard reports."""
+        """Replace `_NO_LEASE` with the cause that the guard reports. If that comes late, it is logged again."""
         state = self._state
+        self._log_deadline_s = state.now_s
         state.lease.suspended = reason
         if state.recovery_reason == _NO_LEASE.text:
             state.recovery_reason = reason.text
+        self._log_suspension()
 
     def _log_suspension(self) -> None:
         if self._log_deadline_s is not None and self._state.lease.suspended:

@@ -302,6 +302,19 @@ def test_a_pause_is_the_reason_for_a_suspension_even_if_the_daemon_wakes_before_
     assert state.lease.suspended.text == state.recovery_reason == "this host was paused for 2.00 s"
 
 
+@pytest.mark.parametrize(
+    ("first", "line"),
+    [("", "databases are frozen: this host was paused for 2.00 s"), ("silence", "this host was paused for")],
+)
+def test_a_pause_is_logged_even_if_the_guard_reports_it_after_the_suspension(first: str, line: str) -> None:
+    cluster = running()
+    cluster.nodes[1].give(LeaseLost(first))
+    cluster.nodes[1].advance(0.1)
+    assert logged(cluster, 1, "suspended until the next recovery")
+    cluster.nodes[1].give(Paused(2.0))
+    assert logged(cluster, 1, line)
+
+
 def test_a_node_seen_silent_is_disconnected_until_its_link_is_back() -> None:
     cluster = running()
     cluster.give(0, PeerStateChanged(1, PeerState.SILENT, "no heartbeat for 0.51 s"))
