@@ -4,7 +4,6 @@
 from __future__ import annotations
 
 import re
-import shutil
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -188,18 +187,28 @@ def test_after_the_lock_file_is_replaced_there_is_one_cluster_again(trio: Stand)
 
 
 @pytest.mark.long
-def test_no_node_leads_while_the_directory_of_the_lock_is_missing(trio: Stand) -> None:
+def test_the_directory_of_the_lock_comes_back_on_its_file_system(trio: Stand) -> None:
     old = trio.wait_one_cluster(trio.lab.nodes)
     before = trio.generation(old)
-    away = trio.directory.with_name("away")
-    trio.directory.rename(away)
+    trio.directory.rename(trio.directory.with_name("away"))
+    wait_until("a recovery", lambda: trio.generation(old) not in ("", before), timeout_s=LIMIT_S)
+    trio.wait_one_cluster(trio.lab.nodes)
+
+
+@pytest.mark.long
+def test_no_node_leads_while_the_file_system_of_the_lock_is_missing(trio: Stand) -> None:
+    old = trio.wait_one_cluster(trio.lab.nodes)
+    before = trio.generation(old)
+    for host in (*others(trio, old), old):
+        trio.lab.run(host, ["mount", "-t", "tmpfs", "none", "/cluster"], timeout_s=LIMIT_S)
     try:
         # The tool waits longer for a leader than a node waits before it calls an election.
         for host in trio.lab.nodes:
             trio.wait_leader(host, UNKNOWN)
         assert trio.holders() == []
     finally:
-        shutil.move(away, trio.directory)
+        for host in trio.lab.nodes:
+            trio.lab.run(host, ["umount", "/cluster"], timeout_s=LIMIT_S)
     trio.wait_one_cluster(trio.lab.nodes)
     assert trio.generation(old) != before
     said = trio.cluster.log(old).read_text().count("mount the cluster file system, or make the directory")
