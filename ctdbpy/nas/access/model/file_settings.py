@@ -13,7 +13,7 @@ from typing import Final
 
 from ctdbpy.nas.access.model.permissions import Permissions
 from ctdbpy.nas.access.model.posix_acl import ALL, PosixAcl
-from ctdbpy.nas.access.model.windows_acl import EVERYONE, Ace, WindowsAcl, unix_sid
+from ctdbpy.nas.access.model.windows_acl import DELETE, EVERYONE, Ace, WindowsAcl, unix_sid
 from ctdbpy.servers.storage import acls
 
 _DEFAULTS: Final = {
@@ -164,11 +164,15 @@ def has_valid_hash(acl: WindowsAcl, file: Permissions) -> bool:
 
 
 def _default_acl(file: Permissions, style: str) -> WindowsAcl:
+    """Source: `make_default_filesystem_acl` in Samba's source3/smbd/posix_acls.c."""
     owner, group = unix_sid(file.owner), unix_sid(file.group)
     mode = PosixAcl.of_mode(file.mode)
-    aces = [Ace.of_bits(owner, mode.owner)]
+    own = Ace.of_bits(owner, mode.owner)
+    if mode.owner & acls.WRITE:
+        own = own._replace(mask=acls.Access.FULL if mode.owner & acls.READ else own.mask | DELETE)
+    aces = [own]
     if style == "everyone":
-        aces = [Ace.of_bits(EVERYONE, ALL)]
+        aces = [own._replace(sid=EVERYONE, mask=acls.Access.FULL)]
     elif style != "windows":
         aces += [Ace.of_bits(group, mode.group), Ace.of_bits(EVERYONE, mode.others)]
     return WindowsAcl.of_entries(owner, group, aces)

@@ -57,9 +57,15 @@ def check_traverse(
 
 
 def check_delete(
-    folder: Permissions, file: Permissions, who: Credentials, smb: Mapping[str, str] | None, name_of: Namer
+    folder: Permissions,
+    file: Permissions,
+    who: Credentials,
+    smb: Mapping[str, str] | None,
+    name_of: Namer,
+    *,
+    delete_child: Decision,
 ) -> Decision:
-    """Whether a user who has passed a folder can delete a plain file in it.
+    """Whether a user who has passed a folder can delete a plain file in it. delete_child: see `Session`.
 
     With acl_xattr, smbd deletes as root what its own check allows, so the kernel has no say.
     Source: Samba's source3/smbd/file_access.c, and source3/modules/vfs_acl_common.c.
@@ -81,10 +87,8 @@ def check_delete(
         return unknown(settings.doubt)
     by_smbd = allowed("'acl check permissions' is off")
     if settings.checks_deleting:
-        by_smbd = _any_of(
-            all_of(sticky, _in_folder(_ask_smbd_to_delete(folder, who, settings, name_of))),
-            _ask_smbd_to_delete(file, who, settings, name_of),
-        )
+        by_folder = all_of(sticky, _in_folder(_ask_smbd_to_delete(folder, who, settings, name_of)))
+        by_smbd = _any_of(all_of(delete_child, by_folder), _ask_smbd_to_delete(file, who, settings, name_of))
     if settings.has_acl_xattr:
         return by_smbd
     return all_of(by_smbd, sticky, _in_folder(_ask_kernel(folder, who, WRITE | EXECUTE, name_of)))

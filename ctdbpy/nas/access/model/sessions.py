@@ -18,6 +18,7 @@ Parts = tuple[str, ...]
 REMEMBERED_MAX: Final = 4096
 #: Owns no file that exists, and is in none of its groups.
 _ANOTHER_USER: Final = credentials_of(2**32 - 4, 2**32 - 4, (), ())
+_NO_LIMIT: Final = allowed("")
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,6 +38,7 @@ class Session:
         identity: Whether `credentials` are known, and why they are not the user's own.
         depth: The number of parts of the directory that is served.
         smb: The parameters of the share; None for an export.
+        delete_child: Whether the share's own permissions let a folder's ACL allow deleting its files.
     """
 
     admission: Decision
@@ -46,6 +48,7 @@ class Session:
     credentials: Credentials
     depth: int
     smb: Mapping[str, str] | None = None
+    delete_child: Decision = _NO_LIMIT
     _checked: dict[tuple[Permissions, Right | None, bool], Decision] = field(
         default_factory=dict, init=False, compare=False
     )
@@ -105,7 +108,9 @@ class Session:
         *folders, file = location.chain
         checks = self._check_folders(folders, name_of)
         if right is Right.DELETE:
-            checks[len(folders)] = files.check_delete(folders[-1], file, self.credentials, self.smb, name_of)
+            checks[len(folders)] = files.check_delete(
+                folders[-1], file, self.credentials, self.smb, name_of, delete_child=self.delete_child
+            )
         else:
             checks[len(folders)] = self._check(file, right, name_of)
         if self.smb is not None and len(folders) == self.depth:

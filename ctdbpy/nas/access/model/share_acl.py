@@ -14,12 +14,13 @@ from collections.abc import Collection, Iterator
 from typing import Final, NamedTuple
 
 from ctdbpy.nas.access.model.decisions import Decision, Right, allowed, refused, unknown
+from ctdbpy.nas.access.model.windows_acl import DELETE_CHILD, READ_DATA, WRITE_DATA
 from ctdbpy.servers.storage.acls import pack_sid
 
 _ALLOW, _DENY = 0, 1
 _INHERIT_ONLY: Final = 0x8
 _ALLOWS_EVERYONE: Final = (True, pack_sid("S-1-1-0"))
-_BITS: Final = {Right.READ: 0x1, Right.WRITE: 0x2}
+_BITS: Final = {Right.READ: READ_DATA, Right.WRITE: WRITE_DATA}
 #: The rights to write data, attributes and permissions, and to delete.
 ALL_CHANGES: Final = 0x000D0156
 #: S-1-22-1-UID, which is in each token of that user, without its last four bytes.
@@ -28,18 +29,27 @@ _UNIX_USER: Final = pack_sid("S-1-22-1-0")[:-4]
 
 def check(descriptor: bytes, sids: Collection[str], right: Right) -> Decision:
     """Whether a security descriptor gives a token a right. A share without one gives all rights to all."""
+    return _check(descriptor, sids, _BITS[right], f"do not let the user {right}")
+
+
+def check_delete_child(descriptor: bytes, sids: Collection[str]) -> Decision:
+    """Whether a folder's permissions can let a token delete its files. "Change" lacks that right."""
+    return _check(descriptor, sids, DELETE_CHILD, "are not 'Full control', so only a file's ACL can allow it")
+
+
+def _check(descriptor: bytes, sids: Collection[str], bit: int, lack: str) -> Decision:
     token = set(map(pack_sid, sids)) if descriptor else set()
     try:
         if not descriptor or not _dacl_offset(descriptor):
             return allowed("")
-        for is_allow, sid in _entries_for(descriptor, right):
+        for is_allow, sid in _entries_for(descriptor, bit):
             if sid in token and is_allow:
                 return allowed("")
             if sid in token:
                 break
     except struct.error:
         return unknown("the share permissions are damaged; see 'sharesec'")
-    return refused(f"the share permissions do not let the user {right}; see 'sharesec'")
+    return refused(f"the share permissions {lack}; see 'sharesec'")
 
 
 def has_limits(descriptor: bytes) -> bool:
@@ -47,7 +57,7 @@ def has_limits(descriptor: bytes) -> bool:
     try:
         return (
             bool(_dacl_offset(descriptor))
-            and next(_entries_for(descriptor, Right.WRITE), None) != _ALLOWS_EVERYONE
+            and next(_entries_for(descriptor, WRITE_DATA), None) != _ALLOWS_EVERYONE
         )
     except struct.error:
         return True
@@ -58,7 +68,7 @@ def has_writers(descriptor: bytes) -> bool:
     try:
         if not descriptor or not _dacl_offset(descriptor):
             return True
-        return any(is_allow for is_allow, _ in _entries_for(descriptor, Right.WRITE))
+        return any(is_allow for is_allow, _ in _entries_for(descriptor, WRITE_DATA))
     except struct.error:
         return True
 
@@ -88,10 +98,10 @@ def _dacl_offset(descriptor: bytes) -> int:
     return int(struct.unpack_from("<16xI", descriptor)[0])
 
 
-def _entries_for(descriptor: bytes, right: Right) -> Iterator[tuple[bool, bytes]]:
+def _entries_for(descriptor: bytes, bit: int) -> Iterator[tuple[bool, bytes]]:
     """For each entry of the administrator about a right: whether it allows, and its packed SID."""
     for each in _entries(descriptor):
-        applies = each.kind in (_ALLOW, _DENY) and each.mask & _BITS[right] and not each.flags & _INHERIT_ONLY
+        applies = each.kind in (_ALLOW, _DENY) and each.mask & bit and not each.flags & _INHERIT_ONLY
         if applies and not each.is_ours:
             yield each.kind == _ALLOW, each.sid
 

@@ -106,6 +106,7 @@ class SmbShare:
             credentials=credentials,
             depth=len(self.top),
             smb=self.parameters,
+            delete_child=share_acl.check_delete_child(self.descriptor, token),
         )
         if self.doubt:
             doubt = unknown(self.doubt)

@@ -9,7 +9,7 @@ from dataclasses import replace
 import pytest
 
 from ctdbpy.nas.access.model import files, new_files, windows_acl
-from ctdbpy.nas.access.model.decisions import Right
+from ctdbpy.nas.access.model.decisions import Right, allowed, refused
 from ctdbpy.nas.access.model.permissions import NfsChecks, Permissions
 from ctdbpy.nas.access.model.posix_acl import PosixAcl
 from ctdbpy.nas.access.model.windows_acl import DENY, EVERYONE, Ace, WindowsAcl
@@ -59,6 +59,29 @@ DENIED = replace(OPEN, windows=WindowsAcl.of_entries(HR.sid, HR.sid, DENY_HR, OP
 def test_a_decision_names_what_decides(permissions, smb, answer):
     decision = files.check(permissions, BEN, Right.WRITE, smb, name_of)
     assert f"{decision.verdict}: {decision.cause}".startswith(answer)
+
+
+IGNORING = XATTR | {"acl_xattr:ignore system acls": "yes"}
+
+
+@pytest.mark.parametrize(
+    ("smb", "folder_uid", "file_uid", "is_full_control", "verdict"),
+    [
+        ({}, 0, 0, True, "yes"),
+        ({}, BEN.uid, BEN.uid, False, "no"),
+        (XATTR, 0, 0, False, "yes"),
+        (IGNORING, 0, 0, True, "no"),
+        (IGNORING, BEN.uid, 0, True, "yes"),
+        (IGNORING, BEN.uid, 0, False, "no"),
+        (IGNORING, 0, BEN.uid, False, "yes"),
+        (IGNORING | {"acl_xattr:default acl style": "everyone"}, 0, 0, False, "yes"),
+    ],
+)
+def test_a_folder_allows_deleting_only_with_full_control(smb, folder_uid, file_uid, is_full_control, verdict):
+    folder = file(PosixAcl(7, 7, 7), stat.S_IFDIR, folder_uid)
+    limit = allowed("") if is_full_control else refused("")
+    decision = files.check_delete(folder, replace(OPEN, uid=file_uid), BEN, smb, name_of, delete_child=limit)
+    assert decision.verdict == verdict
 
 
 @pytest.mark.parametrize("checks", NfsChecks)

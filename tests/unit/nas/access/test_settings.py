@@ -107,6 +107,7 @@ def test_share_permissions_limit_what_the_lists_give():
     descriptor = struct.pack("<HH12xIHHI", 1, 0x8004, 20, 2, 8 + len(aces), 2) + aces
     assert everybody(share_of(descriptor=descriptor)) == "rw r- rw -- --"
     assert share_acl.has_limits(descriptor) and share_acl.has_writers(descriptor)
+    assert share_acl.check_delete_child(descriptor, ["S-1-22-2-11"]).verdict == "no"
     assert everybody(share_of(descriptor=descriptor[:30])) == "?? ?? ?? ?? --"
 
 
