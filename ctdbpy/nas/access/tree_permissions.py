@@ -83,6 +83,10 @@ class Borders:
     mounts: Collection[Place] = ()
     own_inodes: Mapping[int, str] = field(default_factory=dict)
 
+    def reason_for(self, place: Place, inode: int) -> str:
+        """Why nothing changes from this file on, or ""."""
+        return self.places.get(place) or self.inodes.get(inode, "")
+
 
 @dataclass(frozen=True, slots=True)
 class Visit:
@@ -259,8 +263,7 @@ class _Walk:
             return _Outcome(before, Result.KEPT, OTHER_MOUNT)
         if before.is_directory and has_other_device:
             return _Outcome(before, Result.KEPT, "it is another file system")
-        reason = self._borders.places.get(place) or self._borders.inodes.get(status.st_ino)
-        if reason:
+        if reason := self._borders.reason_for(place, status.st_ino):
             return _Outcome(before, Result.KEPT, reason)
         if len(place) > _DEPTH_MAX:
             return _Outcome(before, Result.FAILED, f"it is more than {_DEPTH_MAX} levels deep")

@@ -50,6 +50,7 @@ class TreeReview:
         self._proposal = proposal
         self._twins = [each.name for each in twins]
         self._accounts = changed_accounts(before, proposal)
+        self._doubts = Report()
 
         routes = self._routes()
         subject = proposal.grant.name if proposal.grant else ""
@@ -78,11 +79,20 @@ class TreeReview:
         self.comparison.add(file, is_left_alone=visit.is_left_alone)
         return file
 
+    def add_border(self, visit: Visit, parents: tuple[Permissions, ...]) -> None:
+        """The walk does not enter this folder, which belongs to another share or export."""
+        folder = Location(self._tree.top + visit.place, parents + visit.after)
+        for miss in dict.fromkeys(self.comparison.doubts_below(folder)):
+            self._doubts.add(miss, "/".join(visit.place))
+
     def collect(self, batch: PreviewBatch) -> None:
         """Add the results to a batch."""
         comparison = self.comparison
         batch.effects += comparison.report.effects.items()
         batch.misses += comparison.report.misses.items()
+        missed = {(each.user, each.protocol) for each in comparison.report.misses}
+        doubts = self._doubts.misses.items()
+        batch.misses += [(each, paths) for each, paths in doubts if (each.user, each.protocol) not in missed]
         batch.unknown = batch.unknown or comparison.unknown
         batch.losers += self._find_losers()
         if self._accounts:

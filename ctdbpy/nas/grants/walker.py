@@ -132,6 +132,8 @@ class _Walker:
 
         def on_visit(visit: Visit) -> None:
             review.add(visit, parents)
+            if visit.is_readable and prepared.borders.reason_for(visit.place, visit.inode):
+                review.add_border(visit, parents)
             self._count()
 
         walk.visited = 0

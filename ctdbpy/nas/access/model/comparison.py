@@ -31,6 +31,7 @@ from ctdbpy.servers.storage.acls import Account, Trustee
 
 #: In each folder, the files that so many users could make are compared.
 _CREATORS_MAX: Final = 10
+_NOT_COMPARED: Final = "only --dry-run checks the files of another share or export"
 
 _T = TypeVar("_T")
 Server = SmbShare | NfsExport
@@ -179,6 +180,17 @@ class Comparison:
         for route, finding in findings:
             self.report.add(finding, route.relative(parts))
 
+    def doubts_below(self, folder: Location) -> Iterator[Miss]:
+        """The rights that have to go, and may remain on the files of a folder that are not compared."""
+        names, name_of = self.population.names(folder.chain), self.population.accounts.after.name_of
+        taken = [goal for goal in self.goals if goal.wanted is Verdict.NO]
+        for goal, route, name in product(taken, routes_to(folder.parts, self.routes), names):
+            if route.share == self.share and route.is_for(name) and self._concerns(goal, name):
+                session = self._connect(route, name).after
+                verdicts = session.setting(goal.right).verdict, session.may_pass(folder.chain, name_of)
+                if Verdict.NO not in verdicts:
+                    yield Miss(route.share, name, route.protocol, goal.right, Verdict.UNKNOWN, _NOT_COMPARED)
+
     def outdated_sessions(self) -> Iterator[Person]:
         """The users whose connection to the share would keep a right or an id that a new one lacks."""
         own = [each for each in self.routes if each.share == self.share and each.client is None]
@@ -286,7 +298,7 @@ class Comparison:
         self, file: Pair[Location], routes: list[Route], names: list[str], goal: Goal
     ) -> Iterator[tuple[Route, Miss]]:
         """A right has to come by SMB, but it has to go by both protocols."""
-        meant = [name for name in names if not goal.subject or self.population.is_meant(name, goal.subject)]
+        meant = [name for name in names if self._concerns(goal, name)]
         for route, name in product(routes, meant):
             if route.share != self.share or not route.is_for(name):
                 continue
@@ -298,6 +310,9 @@ class Comparison:
                     route,
                     Miss(route.share, name, route.protocol, goal.right, decision.verdict, decision.cause),
                 )
+
+    def _concerns(self, goal: Goal, name: str) -> bool:
+        return not goal.subject or self.population.is_meant(name, goal.subject)
 
     def _compare_new_files(
         self, folder: Pair[Location], routes: list[Route], names: list[str]
