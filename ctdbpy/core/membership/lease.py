@@ -149,7 +149,7 @@ class NodeLease:
         lease.service, lease.suspended = service, reason
 
     def _explain_suspension(self, reason: Condition) -> None:
-        """Replace `_NO_LEASE` with the cause that the guard reports. If that comes late, it is logged again."""
+        """Replace `_NO_LEASE` with the cause that the guard reports. A late one gets a line of its own."""
         state = self._state
         self._log_deadline_s = state.now_s
         state.lease.suspended = reason
