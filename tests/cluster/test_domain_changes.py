@@ -13,6 +13,7 @@ from ctdbpy.lab.bed import CLIENT_NETWORK, Bed
 from ctdbpy.lab.services import PASSWORD
 from ctdbpy.lab.stack import StackSpec
 from ctdbpy.lab.stack.domain import CONTROLLER
+from ctdbpy.servers.domain.subject import GROUPS_INTERVAL_S
 from tests.cluster.people import by_smb
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(1200)]
@@ -165,6 +166,21 @@ def test_a_record_of_a_login_stays_if_the_controller_hides_the_groups(bed):
     assert "vera" in bed.lab.shell("n0", "net cache samlogon list")
     in_domain(bed, "user delete vera")
     bed.ctl("share remove secret --yes")
+
+
+def test_the_next_run_repeats_a_query_for_groups_that_has_timed_out(bed):
+    add_user(bed, "tina", "late")
+    add_share(bed, "late", r"--write '@LAB\late'")
+    no_ldap = "ipproto tcp sport 389 blackhole"
+    bed.lab.shell(CONTROLLER, f"ip rule add {no_ldap}")
+    try:
+        by_smb(bed, bed.holders()["n0"][0], "late", "LAB\\tina", "file")
+        wait_for(bed, "ctdbctl status | grep domain_groups_stale")
+    finally:
+        bed.lab.shell(CONTROLLER, f"ip rule del {no_ldap}")
+    is_renewed = "! net cache samlogon list | grep tina"
+    bed.lab.wait_for("n0", is_renewed, timeout_s=1.5 * GROUPS_INTERVAL_S)
+    bed.ctl("share remove late --yes")
 
 
 def test_without_a_controller_commands_say_so_and_a_node_that_boots_gets_no_address_back(bed):

@@ -145,6 +145,8 @@ def _drop_records(sids: set[str], configuration: SambaConfiguration, memory: _Me
             memory.refused[sid] = f"{names.get(sid, sid)}: {error}"
             if time.monotonic() - began_s > _LOOKUP_MAX_S:
                 silent_domains[domain_of(sid)] = str(error)
+            if domain_of(sid) in silent_domains:
+                del memory.asked_s[sid]  # The controller may be back already, so the next run asks again.
         if time.monotonic() > deadline_s:
             return
 
