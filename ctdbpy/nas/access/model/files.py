@@ -135,9 +135,12 @@ def _check_smb(
         return unknown(settings.doubt)
 
     wanted = READ if right is Right.READ else WRITE
-    if file.is_directory:
+    if file.is_directory and right is Right.WRITE:
         wanted |= EXECUTE
     kernel = _ask_kernel(file, who, wanted, name_of)
+    if file.is_directory and right is Right.READ:
+        # To list is to read and to search. These are two checks, so two groups may each allow one.
+        kernel = all_of(_ask_kernel(file, who, EXECUTE, name_of), kernel)
     try:
         acl = file_settings.enforced_acl(file, settings)
     except ValueError as error:

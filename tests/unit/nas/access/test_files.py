@@ -61,6 +61,12 @@ def test_a_decision_names_what_decides(permissions, smb, answer):
     assert f"{decision.verdict}: {decision.cause}".startswith(answer)
 
 
+def test_two_entries_add_up_to_list_a_folder_but_not_to_write_there():
+    folder = file(PosixAcl(7, 6, 0, {HR.trustee: 1}, 7), stat.S_IFDIR)
+    assert files.check(folder, BEN, Right.READ, {}, name_of).verdict == "yes"
+    assert files.check(folder, BEN, Right.WRITE, {}, name_of).verdict == "no"
+
+
 IGNORING = XATTR | {"acl_xattr:ignore system acls": "yes"}
 
 
