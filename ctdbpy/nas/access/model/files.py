@@ -109,7 +109,11 @@ def _ask_smbd_to_delete(
         return _NFS4_ACL
     if not (file.is_directory or settings.has_dos_filemode):
         return refused("only its folder can allow that")
-    # Unlike the kernel, smbd adds up all entries that apply to a user.
+    return check_derived_write(file, who, name_of)
+
+
+def check_derived_write(file: Permissions, who: Credentials, name_of: Namer) -> Decision:
+    """Whether the ACL that smbd derives lets a user write. Unlike the kernel, it adds up all entries."""
     entries = [each.decide(WRITE, name_of) for each in _matching_entries(PosixAcl.of(file.access), file, who)]
     return all_of(_check_token(file, who, WRITE), _any_of(*entries))
 

@@ -11,7 +11,8 @@ from collections.abc import Mapping
 from dataclasses import replace
 from functools import lru_cache
 
-from ctdbpy.nas.access.model import file_settings, inheritance
+from ctdbpy.nas.access.model import file_settings, files, inheritance
+from ctdbpy.nas.access.model.decisions import Verdict
 from ctdbpy.nas.access.model.file_settings import FileSettings
 from ctdbpy.nas.access.model.permissions import Credentials, Permissions
 from ctdbpy.nas.access.model.posix_acl import ALL, PosixAcl
@@ -118,7 +119,11 @@ def _stores_dos_attributes(file: Permissions, who: Credentials, settings: FileSe
         return True
     if settings.has_dos_filemode:
         raise ValueError("smbd may or may not store them as root")
-    return False
+    # smbd stores them as root if its own check lets the user write.
+    decision = files.check_derived_write(file, who, str)
+    if decision.verdict is Verdict.UNKNOWN:
+        raise ValueError(decision.cause)
+    return decision.verdict is Verdict.YES
 
 
 def _chmod(file: Permissions, mode: int, who: Credentials, settings: FileSettings) -> Permissions:
