@@ -87,6 +87,8 @@ def _create_in_smbd(
         # This gives a folder back what the default ACL has taken from its mode.
         if not (mode & ~0o777 or settings.has_acl_xattr):
             raise ValueError("Samba 4.17 does that for each mode, but 4.25 only for one with a special bit")
+        if not (settings.has_acl_xattr or _stores_dos_attributes(file, who, settings)):
+            raise ValueError("smbd may set the mode once more if it cannot store the DOS attributes")
         file = _chmod(file, file.mode | mode, who, settings)
     if settings.inherits_owner:
         file = replace(file, uid=folder.uid)
