@@ -84,12 +84,7 @@ def _create_in_smbd(
         copied = replace(PosixAcl.of_mode(mode), named=copied.named, mask=ALL)
         file = file.with_access(copied.entries).as_changed_by(who)
     if is_directory and not inherits and mode & ~file.mode:
-        # This gives a folder back what the default ACL has taken from its mode.
-        if not (mode & ~0o777 or settings.has_acl_xattr):
-            raise ValueError("Samba 4.17 does that for each mode, but 4.25 only for one with a special bit")
-        if not (settings.has_acl_xattr or _stores_dos_attributes(file, who, settings)):
-            raise ValueError("smbd may set the mode once more if it cannot store the DOS attributes")
-        file = _chmod(file, file.mode | mode, who, settings)
+        file = _restore_mode(file, mode, who, settings)
     if settings.inherits_owner:
         file = replace(file, uid=folder.uid)
     if not (is_directory or inherits or _stores_dos_attributes(file, who, settings)):
@@ -98,6 +93,16 @@ def _create_in_smbd(
     if settings.inherits_acls and settings.supports_nt_acls:
         return inheritance.inherit(file, parent_acl, who, settings)
     return file
+
+
+def _restore_mode(folder: Permissions, mode: int, who: Credentials, settings: FileSettings) -> Permissions:
+    """smbd gives a new folder back what the default ACL has taken from its mode. Raises ValueError."""
+    if not settings.has_acl_xattr:
+        if not mode & ~0o777:
+            raise ValueError("Samba 4.17 does that for each mode, but 4.25 only for one with a special bit")
+        if not _stores_dos_attributes(folder, who, settings):
+            raise ValueError("smbd may set the mode once more if it cannot store the DOS attributes")
+    return _chmod(folder, folder.mode | mode, who, settings)
 
 
 def _configured_mode(settings: FileSettings, *, is_directory: bool) -> int:
